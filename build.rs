@@ -36,6 +36,9 @@ fn build() -> io::Result<()> {
     let console = Console::from_variable()?;
     if console == Console::Off {
         println!("cargo::warning=the web console is left out: {SWITCH}=off");
+    } else if sources.join("prebuilt").is_dir() {
+        // Only the source package has it, so that it builds without Node.js or a network.
+        list_assets(&sources.join("prebuilt"), "", &mut entries)?;
     } else if let Some(bundle) = bundle(&sources, &output.join("work"), console)? {
         list_assets(&bundle, "", &mut entries)?;
     }

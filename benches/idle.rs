@@ -13,6 +13,7 @@ use distdb::{
     env::{Env, glommio},
     replication::raft::{self, ReplicaId},
     shard::{self, Shard},
+    sql::{bind::multi_rules::bind_rules, system::SYSTEM_CATALOG},
     storage::{log, lsm},
     tablet::raft as replicas,
     txn::{self, Sequencer},
@@ -89,6 +90,8 @@ fn options(folder: &Path, tablets: u32, sequencer: Arc<Sequencer>) -> shard::Opt
         transactions: txn::Options::default(),
         temporary_folder: folder.join("temporary"),
         statements_bytes_max: 16 << 20,
+        system_catalog: &SYSTEM_CATALOG,
+        bind_rules,
         replication: Some(replicas::Options {
             node: NodeId(1),
             raft: Arc::new(raft::Options::default()),

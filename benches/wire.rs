@@ -1,6 +1,6 @@
 //! What does it cost to put into bytes what one node sends another, and to take it out again?
 //!
-//! `cargo bench --bench wire` measures; run as a test it does the same a few times, so that it does not rot. What comes out
+//! `cargo bench -p distdb-sim --bench wire` measures; run as a test it does the same a few times, so that it does not rot. What comes out
 //! is compared with what went in.
 
 use distdb::{
@@ -23,9 +23,9 @@ use distdb::{
         expr::Context,
         plan::{Body, Node},
     },
-    testing::any_bytes,
     txn::{Expected, ReadView, TableUse},
 };
+use distdb_sim::any_bytes;
 use std::{hint::black_box, sync::Arc, time::Instant};
 
 /// A single write of a transaction: 20 bytes of key, 200 of value.

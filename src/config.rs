@@ -481,7 +481,8 @@ impl NodeConfig {
     }
 
     /// Whether a node with these settings is to be a member of a cluster.
-    pub(crate) fn names_a_cluster(&self) -> bool {
+    #[doc(hidden)]
+    pub fn names_a_cluster(&self) -> bool {
         self.cluster_nodes.len() > 1 || !self.join.is_empty()
     }
 

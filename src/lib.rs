@@ -10,54 +10,23 @@
 //! [`node`] has a complete example. The manual is in the repository's `docs` directory: `library.md` covers embedding, and
 //! `architecture.md` the internal modules, which are hidden here.
 
-// The futures of simulated scenarios nest deeper than the compiler allows by default.
-#![cfg_attr(test, recursion_limit = "256")]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[doc(hidden)]
-pub mod base;
-#[doc(hidden)]
-pub mod catalog;
-#[doc(hidden)]
 pub mod cli;
 pub mod client;
-#[doc(hidden)]
-pub mod cluster;
 pub mod config;
-#[doc(hidden)]
-pub mod control;
-#[doc(hidden)]
-pub mod coordinator;
-#[doc(hidden)]
-pub mod env;
-pub mod error;
-#[doc(hidden)]
-pub mod fragment;
-#[doc(hidden)]
-pub mod kv;
 pub mod node;
 #[doc(hidden)]
-pub mod observe;
-#[doc(hidden)]
-pub mod replication;
-#[doc(hidden)]
-pub mod rpc;
-#[doc(hidden)]
 pub mod server;
+
+#[doc(inline)]
+pub use distdb_coordinator::error;
 #[doc(hidden)]
-pub mod shard;
-#[doc(hidden)]
-pub mod sql;
-#[doc(hidden)]
-pub mod storage;
-#[doc(hidden)]
-pub mod tablet;
-#[doc(hidden)]
-pub mod testing;
-#[doc(hidden)]
-pub mod transport;
-#[doc(hidden)]
-pub mod txn;
+pub use distdb_coordinator::{
+    base, catalog, cluster, control, coordinator, env, fragment, kv, observe, replication, rpc, shard, sql, storage,
+    tablet, transport, txn,
+};
 
 // What a program that embeds a node needs; see [`node`].
 pub use base::row_scan::{RowPage, RowScan};

@@ -22,7 +22,7 @@ shortcuts() {
   tests+=(any_zone_is_lost_under_faults)
   while ((SECONDS < until)); do
     if ! DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --quiet --workspace --profile checked --lib -- "${tests[@]}"; then
-      echo "Again: DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --profile checked --lib -- ${tests[*]}"
+      echo "Again: DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --workspace --profile checked --lib -- ${tests[*]}"
       return 1
     fi
     seed=$((seed + 8))

@@ -9,6 +9,8 @@
 
 #[path = "tidy/calls.rs"]
 mod calls;
+#[path = "tidy/crates.rs"]
+mod crates;
 #[path = "tidy/impls.rs"]
 mod impls;
 #[path = "tidy/imports.rs"]
@@ -37,7 +39,26 @@ mod words;
 use source::{Finding, Source};
 use std::path::Path;
 
-/// A folder or file directly below `src`, and the row it stands on. It imports from lower rows only.
+/// The crates below `src`, and the modules that each has folders for. A crate without any holds the files of one module.
+/// Cargo keeps the order between crates. All other rules see the modules as those of one crate: see [`crates::module_path`].
+pub const CRATES: &[(&str, &[&str])] = &[
+    ("base", &[]),
+    ("catalog", &["catalog", "cluster", "replication"]),
+    ("storage", &["env", "observe", "storage", "transport"]),
+    ("exec", &[]),
+    ("sql", &[]),
+    ("shard", &["txn", "tablet", "rpc", "control", "kv", "fragment", "shard"]),
+    ("coordinator", &[]),
+];
+
+/// The most lines of a crate, with its tests. The compiler's memory and the time of an edit loop grow with them.
+pub const CRATE_LINES_MAX: usize = 75_000;
+
+/// Modules that only tests call. Tests of higher crates need them too, so they cannot be behind `cfg(test)`.
+pub const TEST_SUPPORT: &[&str] =
+    &["base::generate", "base::golden", "replication::raft::round_trip", "rpc::codec::testing"];
+
+/// A top-level module, and the row it stands on. It imports from lower rows only.
 pub const ROWS: &[(&str, u8)] = &[
     ("base", 0),
     ("error", 0),
@@ -154,7 +175,7 @@ fn the_tree_is_tidy() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let sources = source::load(root);
     assert!(sources.len() > 20, "tidy found only {} sources below {}", sources.len(), root.display());
-    let mut findings: Vec<Finding> = place::check_tree(root);
+    let mut findings: Vec<Finding> = place::check_tree(root, &sources);
     for source in &sources {
         findings.extend(imports::check(source));
         findings.extend(layers::check(source));
@@ -162,6 +183,7 @@ fn the_tree_is_tidy() {
         findings.extend(marks::check(source));
         findings.extend(patterns::check(source));
     }
+    findings.extend(crates::check(&sources));
     findings.extend(words::check(&sources));
     findings.extend(markers::check(&sources));
     findings.extend(ratchet::check(root, &measure(&sources)));

@@ -3,7 +3,7 @@
 use ring::digest;
 
 /// The hash function of a certificate's signature; `None` for algorithms such as Ed25519, which have no channel binding.
-pub(crate) fn signature_hash(certificate: &[u8]) -> Option<&'static digest::Algorithm> {
+pub fn signature_hash(certificate: &[u8]) -> Option<&'static digest::Algorithm> {
     let (fields, _) = der_element(certificate)?;
     let (_, after_signed_part) = der_element(fields)?;
     let (algorithm, _) = der_element(after_signed_part)?;

@@ -99,14 +99,16 @@ impl Error {
     }
 
     /// The refusal (57P03) of a damaged replica in whose place another one can answer.
-    pub(crate) fn damaged_replica(damage: &Error) -> Error {
+    #[doc(hidden)]
+    pub fn damaged_replica(damage: &Error) -> Error {
         Error::new(SqlState::CANNOT_CONNECT_NOW, DAMAGED_REPLICA)
             .with_detail(damage.message())
             .with_hint("Run the transaction again: another replica takes over, and this one is rebuilt.")
     }
 
     /// Whether it is such a refusal. The message marks it, because the encoding between nodes is fixed.
-    pub(crate) fn is_damaged_replica(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_damaged_replica(&self) -> bool {
         self.0.state == SqlState::CANNOT_CONNECT_NOW && self.0.message == DAMAGED_REPLICA
     }
 
@@ -138,7 +140,8 @@ impl Error {
     }
 
     /// Removes the DETAIL line.
-    pub(crate) fn without_detail(mut self) -> Error {
+    #[doc(hidden)]
+    pub fn without_detail(mut self) -> Error {
         self.0.detail = None;
         self
     }
@@ -150,7 +153,8 @@ impl Error {
     }
 
     /// The same error without a position, for one that lies in another text than the statement's.
-    pub(crate) fn without_position(mut self) -> Error {
+    #[doc(hidden)]
+    pub fn without_position(mut self) -> Error {
         self.0.position = None;
         self
     }
@@ -245,41 +249,48 @@ impl Error {
     }
 
     /// Marks that the statement was planned with a catalog that has been replaced.
-    pub(crate) fn with_stale_catalog(mut self) -> Error {
+    #[doc(hidden)]
+    pub fn with_stale_catalog(mut self) -> Error {
         self.0.stale_catalog = true;
         self
     }
 
     /// Takes that mark back, so that the statement is not planned again.
-    pub(crate) fn without_stale_catalog(mut self) -> Error {
+    #[doc(hidden)]
+    pub fn without_stale_catalog(mut self) -> Error {
         self.0.stale_catalog = false;
         self
     }
 
     /// Whether the same statement may succeed when it is planned with the current catalog.
-    pub(crate) fn is_stale_catalog(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_stale_catalog(&self) -> bool {
         self.0.stale_catalog
     }
 
     /// Marks that a request names an older definition than this node has, so that a newer catalog here would not help.
-    pub(crate) fn with_outdated_sender(mut self) -> Error {
+    #[doc(hidden)]
+    pub fn with_outdated_sender(mut self) -> Error {
         self.0.outdated_sender = true;
         self
     }
 
     /// Whether it has that mark.
-    pub(crate) fn has_outdated_sender(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_outdated_sender(&self) -> bool {
         self.0.outdated_sender
     }
 
     /// Marks a refusal by a tablet's leader, so that no other replica is asked and no new leader is awaited.
-    pub(crate) fn with_final(mut self) -> Error {
+    #[doc(hidden)]
+    pub fn with_final(mut self) -> Error {
         self.0.is_final = true;
         self
     }
 
     /// See [`Error::with_final`].
-    pub(crate) fn is_final(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_final(&self) -> bool {
         self.0.is_final
     }
 

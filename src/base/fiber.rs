@@ -78,12 +78,12 @@ pub fn charge(units: usize) {
 }
 
 /// Whether this code runs in a fiber.
-pub(crate) fn is_running() -> bool {
+pub fn is_running() -> bool {
     RUNNING.get().is_some()
 }
 
 /// Suspends the running fiber because it waits for its task: see [`Fiber::is_parked`]. The invariant of [`charge`] holds here too.
-pub(crate) fn park() {
+pub fn park() {
     suspend(Pause::Parked);
 }
 
@@ -125,7 +125,7 @@ pub fn with_stack<T>(needed_bytes: usize, segment_bytes: usize, work: impl FnOnc
 }
 
 /// 54001, for work that nests too deeply.
-pub(crate) fn stack_overflow() -> Error {
+pub fn stack_overflow() -> Error {
     Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
         .with_hint("Look for a view, function, default or domain that refers to itself.")
 }
@@ -171,12 +171,12 @@ impl<'a, T> Fiber<'a, T> {
     }
 
     /// Whether it cannot go on before its task has done something else.
-    pub(crate) fn is_parked(&self) -> bool {
+    pub fn is_parked(&self) -> bool {
         self.pause == Some(Pause::Parked)
     }
 
     /// Whether it has used all the stack that a fiber may have. Its task must drop it.
-    pub(crate) fn has_overflowed(&self) -> bool {
+    pub fn has_overflowed(&self) -> bool {
         self.pause == Some(Pause::Overflowed)
     }
 

@@ -3,14 +3,22 @@
 //! A script is made of blocks separated by empty lines: the command, `----`, the expected lines. Lines that begin with
 //! `#` are comments. `DISTDB_REWRITE=1` writes what is found in place of what was expected.
 
+#![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "only tests call this module"))]
+
+/// The top of the repository. Each crate's own folder lies below it.
+pub fn repository() -> std::path::PathBuf {
+    std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
 /// Runs a script under `src/base/testdata`.
+#[cfg(test)]
 pub(crate) fn run(name: &str, command: impl FnMut(&str) -> String) {
     run_in("src/base/testdata", name, command);
 }
 
 /// Runs a script of another folder.
-pub(crate) fn run_in(folder: &str, name: &str, mut command: impl FnMut(&str) -> String) {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join(name);
+pub fn run_in(folder: &str, name: &str, mut command: impl FnMut(&str) -> String) {
+    let path = repository().join(folder).join(name);
     let script = std::fs::read_to_string(&path).unwrap();
     let mut found = String::new();
     for block in script.trim_end().split("\n\n") {
@@ -40,6 +48,6 @@ fn rewriting() -> bool {
 }
 
 /// Bytes as hexadecimal.
-pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
+pub fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

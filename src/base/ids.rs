@@ -138,7 +138,8 @@ impl TabletId {
     pub const FIRST_REPLICATED: TabletId = TabletId(1 << 16);
 
     /// The tablets of a new cluster: the system tablet, and then so many others.
-    pub(crate) fn of_new_cluster(others: u32) -> impl Iterator<Item = TabletId> {
+    #[doc(hidden)]
+    pub fn of_new_cluster(others: u32) -> impl Iterator<Item = TabletId> {
         (0..=others).map(|number| TabletId(TabletId::FIRST_REPLICATED.0 + number))
     }
 
@@ -166,23 +167,26 @@ impl TabletId {
 }
 
 /// The oids of temporary objects. Each session numbers its own, so they mean nothing outside of it.
-pub(crate) const TEMPORARY_OIDS: std::ops::Range<u32> = (7 << 26)..(8 << 26);
+pub const TEMPORARY_OIDS: std::ops::Range<u32> = (7 << 26)..(8 << 26);
 
 impl TableId {
     /// Whether it is a table of one session, which the shared catalog does not have.
     #[inline]
-    pub(crate) fn is_temporary(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_temporary(self) -> bool {
         TEMPORARY_OIDS.contains(&self.0)
     }
 }
 
 impl StorageId {
     /// The first storage of temporary tables.
-    pub(crate) const FIRST_TEMPORARY: StorageId = StorageId(1 << 31);
+    #[doc(hidden)]
+    pub const FIRST_TEMPORARY: StorageId = StorageId(1 << 31);
 
     /// Whether it holds the rows of a temporary table.
     #[inline]
-    pub(crate) fn is_temporary(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_temporary(self) -> bool {
         self >= StorageId::FIRST_TEMPORARY
     }
 }

@@ -302,18 +302,18 @@ impl Json {
     }
 
     /// The position of a name among the members of an object, or where it would be inserted.
-    pub(crate) fn find_member(members: &[(String, Json)], name: &str) -> std::result::Result<usize, usize> {
+    pub fn find_member(members: &[(String, Json)], name: &str) -> std::result::Result<usize, usize> {
         members.binary_search_by(|(other, _)| (other.len(), other.as_str()).cmp(&(name.len(), name)))
     }
 
     /// The value of a member, if this is an object that has it.
-    pub(crate) fn member(&self, name: &str) -> Option<&Json> {
+    pub fn member(&self, name: &str) -> Option<&Json> {
         let Json::Object(members) = self else { return None };
         Json::find_member(members, name).ok().map(|position| &members[position].1)
     }
 
     /// As `jsonb_typeof` gives it.
-    pub(crate) fn type_name(&self) -> &'static str {
+    pub fn type_name(&self) -> &'static str {
         match self {
             Json::Null => "null",
             Json::Bool(_) => "boolean",
@@ -325,7 +325,7 @@ impl Json {
     }
 
     /// About how much memory it takes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         fiber::charge(20);
         size_of::<(String, Json)>()
             + match self {

@@ -2,16 +2,17 @@
 
 pub mod batch;
 pub mod binary;
-pub(crate) mod channel_binding;
+pub mod boxed;
+pub mod channel_binding;
 pub mod convert;
 pub mod datetime;
-pub(crate) mod dump_step;
+pub mod dump_step;
 pub mod features;
-pub(crate) mod fiber;
-#[cfg(test)]
-pub(crate) mod generate;
-#[cfg(test)]
-pub(crate) mod golden;
+pub mod fiber;
+#[doc(hidden)]
+pub mod generate;
+#[doc(hidden)]
+pub mod golden;
 pub mod hash;
 pub mod ids;
 pub mod join;
@@ -19,7 +20,7 @@ pub mod json;
 pub mod json_field;
 pub mod key;
 pub mod limits;
-pub(crate) mod lock_mode;
+pub mod lock_mode;
 pub mod locking;
 pub mod merge;
 pub mod modes;
@@ -31,17 +32,17 @@ pub mod protobuf;
 pub mod random;
 pub mod row;
 pub mod row_scan;
-pub(crate) mod saslprep;
-pub(crate) mod search;
+pub mod saslprep;
+pub mod search;
 pub mod session;
 pub mod sqlstate;
-pub(crate) mod steps;
-pub(crate) mod system_time;
+pub mod steps;
+pub mod system_time;
 pub mod text;
 pub mod time;
 pub mod types;
 pub mod value;
-pub(crate) mod varint;
-pub(crate) mod wall_clock;
+pub mod varint;
+pub mod wall_clock;
 pub mod write;
 pub mod zone;

@@ -5,12 +5,17 @@ use super::{text, value::Value};
 /// Which rows a page lists. They come in the order of the primary key.
 #[derive(Clone, Debug)]
 pub struct RowScan {
-    pub(crate) prefix: Vec<Option<String>>,
+    #[doc(hidden)]
+    pub prefix: Vec<Option<String>>,
     /// The least and the greatest value of the key column after the prefix.
-    pub(crate) bounds: [Option<String>; 2],
-    pub(crate) after: Option<Vec<u8>>,
-    pub(crate) limit: usize,
-    pub(crate) offset: usize,
+    #[doc(hidden)]
+    pub bounds: [Option<String>; 2],
+    #[doc(hidden)]
+    pub after: Option<Vec<u8>>,
+    #[doc(hidden)]
+    pub limit: usize,
+    #[doc(hidden)]
+    pub offset: usize,
 }
 
 impl RowScan {
@@ -30,7 +35,8 @@ impl RowScan {
     }
 
     /// The page that begins at a cursor.
-    pub(crate) fn continued(&self, cursor: Vec<u8>) -> RowScan {
+    #[doc(hidden)]
+    pub fn continued(&self, cursor: Vec<u8>) -> RowScan {
         RowScan { after: Some(cursor), offset: 0, ..self.clone() }
     }
 }
@@ -45,7 +51,14 @@ pub struct RowPage<R> {
     pub next: Option<RowScan>,
 }
 
+impl<R> RowPage<R> {
+    #[doc(hidden)]
+    pub fn new(rows: Vec<R>, next: Option<RowScan>) -> RowPage<R> {
+        RowPage { rows, next }
+    }
+}
+
 /// The text of a value, which the node reads as the type of its column. `None` for NULL.
-pub(crate) fn literal(value: &Value) -> Option<String> {
+pub fn literal(value: &Value) -> Option<String> {
     (!value.is_null()).then(|| text::to_text(value, value.natural_type()))
 }

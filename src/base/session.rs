@@ -19,7 +19,7 @@ const PREFIX: &str = "s1";
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// The bits of a sequence number below its origin's incarnation.
-pub(crate) const SEQUENCE_BITS: u32 = 40;
+pub const SEQUENCE_BITS: u32 = 40;
 
 /// Incarnations of one origin that a token keeps for a tablet. It forgets the operations of older ones.
 const INCARNATIONS_MAX: usize = 8;
@@ -137,12 +137,14 @@ impl SessionToken {
     }
 
     /// The least version of the catalog that names the tablets in which the session has used multi-leader rows.
-    pub(crate) fn catalog(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn catalog(&self) -> u64 {
         self.position(CATALOG).epoch
     }
 
     /// Records that the session has used rows which an older catalog may place in another tablet.
-    pub(crate) fn note_catalog(&mut self, version: u64) {
+    #[doc(hidden)]
+    pub fn note_catalog(&mut self, version: u64) {
         if version > 0 {
             self.note_epoch(CATALOG, version);
         }

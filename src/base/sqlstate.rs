@@ -337,7 +337,8 @@ impl SqlState {
     pub const EXCLUSION_VIOLATION: SqlState = SqlState(*b"23P01");
 
     /// Whether two rows have the same key in a unique index, which may be that of an exclusion constraint.
-    pub(crate) fn is_duplicate_key(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_duplicate_key(self) -> bool {
         self == SqlState::UNIQUE_VIOLATION || self == SqlState::EXCLUSION_VIOLATION
     }
 

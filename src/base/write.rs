@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 
 /// Refuses a row or value that is too long to be stored (54000). `bytes_max` is [`limits::ROW_BYTES_MAX`], or less on a node
 /// with little memory.
-pub(crate) fn check_row_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
+pub fn check_row_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
     if bytes <= bytes_max {
         return Ok(());
     }
@@ -19,7 +19,7 @@ pub(crate) fn check_row_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
 
 /// Refuses a key that is too long to be stored (54000).
 #[inline]
-pub(crate) fn check_key_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
+pub fn check_key_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
     if bytes <= bytes_max { Ok(()) } else { Err(key_too_long(bytes, bytes_max)) }
 }
 

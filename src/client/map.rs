@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 const STACK_BYTES: usize = 128;
 
 /// A map that was checked to have partitions in order, each with a known tablet.
-pub(crate) struct PartitionMap {
+#[doc(hidden)]
+pub struct PartitionMap {
     /// As it came, for a router to pass on.
     pub message: kv::PartitionMap,
     buckets: u16,

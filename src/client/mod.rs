@@ -53,7 +53,8 @@ pub use crate::transport::Credentials;
 pub use async_client::{AsyncKvClient, AsyncTransaction};
 pub use blocking::{KvClient, Transaction};
 pub use driver::Driver;
-pub(crate) use map::PartitionMap;
+#[doc(hidden)]
+pub use map::PartitionMap;
 pub use options::{Consistency, Contact, DriverOptions, level_to_quorum};
 pub use record::{CrdtOp, CrdtValue, Key, Receipt, Record, Rows, Version, compose_key};
 pub use router::Router;

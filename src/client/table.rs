@@ -78,7 +78,7 @@ impl AsyncTable {
         });
         let page = self.client.call_rows(call).await?;
         let next = page.next.as_ref().map(|cursor| scan.continued(cursor.to_vec()));
-        Ok(RowPage { rows: decode(page), next })
+        Ok(RowPage::new(decode(page), next))
     }
 
     async fn read(&self, key: &[Value], lock: KeyLock) -> Result<Option<TableRow>> {

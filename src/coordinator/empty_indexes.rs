@@ -5,7 +5,7 @@
 
 use super::{state::shared::Core, time_zones::execute};
 use crate::{
-    base::features::Feature,
+    base::{boxed::boxed, features::Feature},
     catalog::{key_text::name_path, system_tablet},
     sql::names::quote,
 };
@@ -45,7 +45,7 @@ async fn fill_all(core: &Rc<Core>) -> bool {
     for (table, index) in Vec::from_iter(indexes.filter(|(_, index)| index.awaits_entries())) {
         let (Some([database, schema, _]), name) = (name_path(&catalog, table.0), &index.name) else { continue };
         let statement = format!("REINDEX INDEX CONCURRENTLY {}.{}", quote(schema), quote(name));
-        match Box::pin(execute(core, database.to_owned(), &statement, index)).await {
+        match boxed(execute(core, database.to_owned(), &statement, index)).await {
             Ok(()) => tracing::info!("GIN index \"{name}\" has got its entries"),
             Err(_) if core.stopping.get() => return false,
             Err(error) => {

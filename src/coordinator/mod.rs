@@ -25,11 +25,20 @@ mod partitions;
 pub(crate) mod routines;
 mod session;
 mod state;
-pub(crate) mod time_zones;
+pub mod time_zones;
 pub(crate) mod vacuum;
 mod verify;
 
-use crate::{base::ids::RoleId, env::TaskClass, error::Result, shard::Shard, sql::settings::REQUIRE_TLS};
+use crate::{
+    base::{
+        boxed::{Boxed, boxed},
+        ids::RoleId,
+    },
+    env::TaskClass,
+    error::Result,
+    shard::Shard,
+    sql::settings::REQUIRE_TLS,
+};
 use jobs::auto_analyze::start_auto_analyze;
 use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
@@ -41,17 +50,18 @@ pub use backup::{
 };
 pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};
+pub use key_value::batch as record_batch;
 pub use key_value::{
     Change, DEFAULT_NAMESPACE, Listing, LockStrategy, MergeState, MultiReceipt, NamespaceInfo, NamespaceOptions,
     Namespaces, Page, Record, RecordChange, RecordKey, RecordOptions, Records, Routes, Sibling, TransactionHandle,
     TransactionOptions, TransactionRegistry, WriteReceipt,
 };
-pub(crate) use key_value::{batch as record_batch, key_calls, rows};
+pub use key_value::{key_calls, rows};
 pub use monitor::{Monitor, NodeInfo, Statistics, StopCheck, StorageListing};
 pub use partitions::{
     Convergence, Fingerprints, HotKey, HotSpots, PartitionAction, Partitions, TableName, TabletLeader,
 };
-pub(crate) use session::point_reads::{PointAnswer, PointReads};
+pub use session::point_reads::{PointAnswer, PointReads};
 pub use session::{
     Session,
     lookahead::{Extent, Lookahead, Reach},
@@ -59,8 +69,8 @@ pub use session::{
     protocol::{Fetch, IdleLimit, Started, Watcher},
     tag::Tag,
 };
-pub(crate) use state::connection::UNIX_TO_2000_MICROS;
-pub(crate) use state::zone_survival::ZoneLoss;
+pub use state::connection::UNIX_TO_2000_MICROS;
+pub use state::zone_survival::ZoneLoss;
 pub use state::{
     activity::TlsInfo,
     audit::AuditKind,
@@ -89,8 +99,8 @@ pub struct Coordinator(Rc<Core>, Rc<key_value::KeyValueState>);
 
 impl Coordinator {
     /// Stores `--defaults`, or fails if others apply. Call it on the first core, before any core serves.
-    pub(crate) async fn settle_defaults(&self, wanted: crate::catalog::Defaults, is_joining: bool) -> Result<()> {
-        jobs::defaults::settle(&self.0, wanted, is_joining).await
+    pub fn settle_defaults(&self, wanted: crate::catalog::Defaults, is_joining: bool) -> Boxed<'_, Result<()>> {
+        boxed(async move { jobs::defaults::settle(&self.0, wanted, is_joining).await })
     }
 
     /// The coordinator of a shard's core.
@@ -134,26 +144,32 @@ impl Coordinator {
     }
 
     /// Takes a step of restoring a logical backup, with its rows. Returns the name of a restore that has begun.
-    pub async fn restore(&self, step: RestoreStep, rows: &[u8]) -> Result<Option<crate::base::ids::StorageId>> {
-        Box::pin(backup::restore(&self.0, step, rows)).await
+    pub fn restore<'a>(
+        &'a self,
+        step: RestoreStep,
+        rows: &'a [u8],
+    ) -> Boxed<'a, Result<Option<crate::base::ids::StorageId>>> {
+        boxed(backup::restore(&self.0, step, rows))
     }
 
     /// Takes the first or the last step of restoring one table, with the rows of the backup's catalog.
-    pub async fn restore_table(&self, step: TableStep, choice: &TableChoice, rows: &[u8]) -> Result<TableRestore> {
-        Box::pin(backup::restore_table(&self.0, step, choice, rows)).await
+    pub fn restore_table<'a>(
+        &'a self,
+        step: TableStep,
+        choice: &'a TableChoice,
+        rows: &'a [u8],
+    ) -> Boxed<'a, Result<TableRestore>> {
+        boxed(backup::restore_table(&self.0, step, choice, rows))
     }
 
     /// Takes the next step in checking indexes, constraints and replicas. The first step has no cursor.
-    pub async fn verify(&self, scope: &VerifyScope, cursor: Option<&str>) -> Result<VerifyStep> {
-        Box::pin(verify::step(&self.0, scope, cursor)).await
+    pub fn verify<'a>(&'a self, scope: &'a VerifyScope, cursor: Option<&'a str>) -> Boxed<'a, Result<VerifyStep>> {
+        boxed(verify::step(&self.0, scope, cursor))
     }
 
     /// Lists records of multi-leader tables in `system.divergent_ops`, and returns the number of rows.
-    pub(crate) async fn save_late_writes(
-        &self,
-        records: Vec<crate::replication::multi::proto::Entry>,
-    ) -> Result<usize> {
-        Box::pin(lost_writes::save_records(&self.0, records)).await
+    pub fn save_late_writes(&self, records: Vec<crate::replication::multi::proto::Entry>) -> Boxed<'_, Result<usize>> {
+        boxed(lost_writes::save_records(&self.0, records))
     }
 
     /// Shows and changes how tables are partitioned.
@@ -191,12 +207,12 @@ impl Coordinator {
     }
 
     /// Says how many sessions the server admits on each core, for `max_connections` to show.
-    pub(crate) fn set_sessions_max(&self, sessions: usize) {
+    pub fn set_sessions_max(&self, sessions: usize) {
         self.0.sessions_max.set(Some(sessions));
     }
 
     /// Says where the server listens, for `port` to show.
-    pub(crate) fn set_pg_port(&self, port: u16) {
+    pub fn set_pg_port(&self, port: u16) {
         self.0.pg_port.set(port);
     }
 
@@ -238,14 +254,16 @@ impl Coordinator {
     }
 
     /// The first step of a stop: refuses new key-value transactions with 57P01, and waits for the open ones, for `grace` at most.
-    pub async fn drain_transactions(&self, grace: std::time::Duration) {
-        const POLL: std::time::Duration = std::time::Duration::from_millis(10);
-        self.set_draining(true);
-        let env = self.shard().env();
-        let until = env.now() + grace;
-        while !self.1.registry.borrow().is_empty() && env.now() < until {
-            env.sleep(POLL).await;
-        }
+    pub fn drain_transactions(&self, grace: std::time::Duration) -> Boxed<'_, ()> {
+        boxed(async move {
+            const POLL: std::time::Duration = std::time::Duration::from_millis(10);
+            self.set_draining(true);
+            let env = self.shard().env();
+            let until = env.now() + grace;
+            while !self.1.registry.borrow().is_empty() && env.now() < until {
+                env.sleep(POLL).await;
+            }
+        })
     }
 
     /// Makes new key-value transactions fail with 57P01, or admits them again.

@@ -12,7 +12,7 @@ use super::{
     },
 };
 use crate::{
-    base::{datetime::tzdb, features::Feature, ids::ShardId, sqlstate::SqlState},
+    base::{boxed::boxed, datetime::tzdb, features::Feature, ids::ShardId, sqlstate::SqlState},
     catalog::{Catalog, Index, Table, key_text::name_path, system_tablet},
     error::{Error, Result},
     shard::Shard,
@@ -36,7 +36,7 @@ const TRANSIENT_CLASSES: [&str; 4] = ["08", "40", "55", "57"];
 const TROUBLES_MAX: usize = 20;
 
 /// The members and indexes whose time zone rules differ from this node's.
-pub(crate) fn troubles(shard: &Shard) -> Vec<Error> {
+pub fn troubles(shard: &Shard) -> Vec<Error> {
     let catalog = shard.catalog();
     let indexes = mismatches(shard, &catalog).into_iter().map(|(_, _, error)| error);
     disagreement(shard).into_iter().chain(indexes).take(TROUBLES_MAX).collect()
@@ -104,7 +104,7 @@ async fn rebuild_all(core: &Rc<Core>, failed: &mut BTreeMap<u32, u32>) -> bool {
             continue;
         }
         let Some((database, statement)) = reindex_statement(&catalog, table, index) else { continue };
-        let Err(error) = Box::pin(execute(core, database, &statement, index)).await else {
+        let Err(error) = boxed(execute(core, database, &statement, index)).await else {
             tracing::info!("index \"{}\" was rebuilt with the time zone rules {}", index.name, tzdb::version());
             continue;
         };

@@ -120,7 +120,7 @@ impl<'a> Layout<'a> {
     }
 
     /// The lock that goes before the writes of an update that changes a unique key. A new primary key needs none: it is a delete.
-    pub(crate) fn key_change_lock(&self, key: &[u8], old: &[Value], new: &[Value]) -> Option<Write> {
+    pub fn key_change_lock(&self, key: &[u8], old: &[Value], new: &[Value]) -> Option<Write> {
         let changes = |position: usize| !same(&old[position], &new[position]);
         let is_needed = unique_positions(self.table).any(changes) && !self.table.key_positions().any(changes);
         is_needed.then(|| Write { key: key.to_vec(), kind: WriteKind::Lock })
@@ -241,7 +241,7 @@ impl<'a> Layout<'a> {
     }
 
     /// The values of a row in the keys of an index.
-    pub(crate) fn key_values(&self, index: &Index, values: &[Value]) -> Result<Vec<Value>> {
+    pub fn key_values(&self, index: &Index, values: &[Value]) -> Result<Vec<Value>> {
         let value = |part: &crate::catalog::IndexColumn| match part.expression() {
             None => Ok(values[usize::from(part.column.0)].clone()),
             Some(place) => self.computed(index, place, values).cloned(),
@@ -313,7 +313,7 @@ impl<'a> Layout<'a> {
 }
 
 /// The stored positions in unique indexes on plain columns of all rows. A KEY SHARE lock keeps their values, like the primary key.
-pub(crate) fn unique_positions(table: &Table) -> impl Iterator<Item = usize> + '_ {
+pub fn unique_positions(table: &Table) -> impl Iterator<Item = usize> + '_ {
     let is_key = |index: &&Index| index.unique && index.is_plain() && index.expression.is_none();
     table.indexes.iter().filter(is_key).flat_map(|index| &index.columns).map(|part| usize::from(part.column.0))
 }

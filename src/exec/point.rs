@@ -25,7 +25,7 @@ pub fn encode_key(table: &Table, values: &[Expr], context: &Context) -> Result<O
 }
 
 /// Where the row with this primary key is, and its user key; `None` if no row can have it.
-pub(crate) fn locate(
+pub fn locate(
     table: &Table,
     key: &[Expr],
     catalog: &Catalog,
@@ -36,7 +36,7 @@ pub(crate) fn locate(
 }
 
 /// The same for the encoded values of a primary key.
-pub(crate) fn tablet_of(table: &Table, columns: &[u8], catalog: &Catalog) -> Result<(TabletId, Vec<u8>)> {
+pub fn tablet_of(table: &Table, columns: &[u8], catalog: &Catalog) -> Result<(TabletId, Vec<u8>)> {
     let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table without a keyspace"))?;
     let key = super::modify::row_key_of(table, keyspace.partitioner().buckets(), columns)?;
     let tablet = keyspace.tablet_of_key(table, &key).ok_or_else(|| Error::internal("a key without a shard"))?;
@@ -44,7 +44,7 @@ pub(crate) fn tablet_of(table: &Table, columns: &[u8], catalog: &Catalog) -> Res
 }
 
 /// The only row that can be changed, and where it is, if its whole primary key is given.
-pub(crate) fn only_row(input: &Gather, catalog: &Catalog, context: &Context) -> Result<Option<(TabletId, Vec<u8>)>> {
+pub fn only_row(input: &Gather, catalog: &Catalog, context: &Context) -> Result<Option<(TabletId, Vec<u8>)>> {
     let (Node::Scan(scan), Targets::PartitionOf(values)) = (&*input.input, &input.targets) else { return Ok(None) };
     locate(&scan.table, values, catalog, context)
 }

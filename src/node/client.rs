@@ -40,7 +40,8 @@ pub struct Client {
 }
 
 /// Rows of a query, as values.
-pub(crate) type Rows = Vec<Vec<Value>>;
+#[doc(hidden)]
+pub type Rows = Vec<Vec<Value>>;
 
 thread_local! {
     /// Sessions of embedded clients on this core. They cannot leave it, so clients name them by number.

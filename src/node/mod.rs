@@ -54,40 +54,53 @@
 //! # Ok::<(), distdb::Error>(())
 //! ```
 
-pub(crate) mod at_work;
+#[doc(hidden)]
+pub mod at_work;
 mod availability;
 pub mod backup;
-pub(crate) mod call;
+#[doc(hidden)]
+pub mod call;
 pub(crate) mod certificate_watch;
-pub(crate) mod client;
-pub(crate) mod cluster;
+#[doc(hidden)]
+pub mod client;
+#[doc(hidden)]
+pub mod cluster;
 mod cores;
 mod door;
 mod drivers;
-pub(crate) mod folder;
-pub(crate) mod grow;
+#[doc(hidden)]
+pub mod folder;
+#[doc(hidden)]
+pub mod grow;
 mod grow_multi;
 pub mod inspect;
 mod key_value;
 mod label;
-pub(crate) mod layout;
+#[doc(hidden)]
+pub mod layout;
 pub mod local;
 mod local_cluster;
-pub(crate) mod manage;
+#[doc(hidden)]
+pub mod manage;
 mod metrics;
-pub(crate) mod migrate;
-pub(crate) mod offline;
+#[doc(hidden)]
+pub mod migrate;
+#[doc(hidden)]
+pub mod offline;
 mod ports;
 mod progress;
-pub(crate) mod rebuild;
+#[doc(hidden)]
+pub mod rebuild;
 mod recorder;
-pub(crate) mod recover;
+#[doc(hidden)]
+pub mod recover;
 mod repair;
 mod replication_health;
 mod routes;
 mod row;
 mod security;
-pub(crate) mod serve;
+#[doc(hidden)]
+pub mod serve;
 mod table_rows;
 mod tables;
 mod transaction;
@@ -99,7 +112,8 @@ pub use crate::{
 };
 pub use call::Call;
 pub use client::Client;
-pub(crate) use client::Rows;
+#[doc(hidden)]
+pub use client::Rows;
 pub use local_cluster::{ClusterMember, ClusterOptions, NodeCluster, PartitionStrategy, ReplicationManager};
 pub use progress::{Progress, Watch};
 pub use row::Row;
@@ -146,7 +160,8 @@ pub struct Node {
 }
 
 /// What a core tells while it starts.
-pub(crate) enum Report {
+#[doc(hidden)]
+pub enum Report {
     Serving,
     Failed(Error),
 }

@@ -78,7 +78,7 @@ async fn dismiss_rollbacks(shard: &Shard, options: RebuildOptions) -> Result<Val
 }
 
 /// Entries for the `troubles` of `/health`: the transactions that may have been lost with a partition.
-pub(crate) fn rollbacks(shard: &Shard, role: Option<RoleId>) -> Vec<Value> {
+pub fn rollbacks(shard: &Shard, role: Option<RoleId>) -> Vec<Value> {
     let (topology, catalog) = (shard.control().topology(), shard.catalog());
     let remedy = "Look for its rows, and write them again. Then run `distdb partition rebuild --dismiss-rollbacks`.";
     let listed = topology.rollbacks.listed.iter().map(|(transaction, participants)| {

@@ -14,7 +14,6 @@ use super::{
     security,
 };
 use crate::{
-    sql,
     base::{ids::ShardId, limits},
     catalog::Catalog,
     cluster::Change,
@@ -30,6 +29,7 @@ use crate::{
     rpc::Mailbox,
     server::{Security, http, pg},
     shard::{self, Shard},
+    sql,
     storage::log,
     txn::{self, Sequencer},
 };

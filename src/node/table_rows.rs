@@ -94,7 +94,7 @@ impl Table {
     pub fn scan(&self, scan: &RowScan) -> Result<RowPage<Row>> {
         let mut page = self.run(RowOperation::List(scan.clone()))?;
         let next = page.next.take().map(|cursor| scan.continued(cursor));
-        Ok(RowPage { rows: rows_of(page), next })
+        Ok(RowPage::new(rows_of(page), next))
     }
 
     fn read(&self, key: &[Value], lock: KeyLock) -> Result<Option<Row>> {

@@ -6,43 +6,33 @@
 pub mod access;
 mod actor;
 pub mod bind;
-pub mod bounds;
 pub(crate) mod builtin;
 pub mod copy;
 pub mod define;
 pub(crate) mod deparse;
-pub(crate) mod edit;
-pub mod execute;
+pub mod edit;
 pub mod explain;
-pub mod expr;
-pub(crate) mod inverted;
-pub(crate) mod keys;
-mod keywords;
-pub mod modify;
-pub mod mutation;
-pub mod names;
+pub mod keys;
 pub mod optimize;
 pub mod own_rows;
 pub mod parse;
 pub mod plan;
-pub mod point;
 mod prelude;
 mod prepare;
 pub mod program;
-pub mod record;
-pub(crate) mod resolve;
-pub(crate) mod routines;
-pub(crate) mod routing;
-pub(crate) mod settings;
-pub(crate) mod spans;
+pub mod resolve;
+pub mod routines;
 pub mod statement;
-pub mod statistics;
 pub mod syntax;
 pub mod system;
 pub(crate) mod types;
 pub mod utility;
 
 pub use bind::BindContext;
+pub use distdb_exec::sql::{
+    bounds, execute, expr, inverted, keywords, modify, mutation, names, point, record, routing, settings, spans,
+    statistics,
+};
 pub use prepare::{prepare, prepare_with_own_rows};
 
 #[cfg(test)]

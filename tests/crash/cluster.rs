@@ -1,4 +1,4 @@
-//! Whole clusters under faults, each from a seed; `distdb::testing::cluster` says what is simulated and checked.
+//! Whole clusters under faults, each from a seed; `distdb_sim::cluster` says what is simulated and checked.
 //!
 //! Seeds that have failed once are in `seeds.txt` and run first, then come others, in the same order every time and as many as fit
 //! into half a minute; who must not take minutes (`is_thorough`) runs two of these alone.
@@ -9,7 +9,7 @@
 //! which seed to begin.
 
 use crate::is_thorough;
-use distdb::testing::cluster::{Fault, Outcome, Plan, run};
+use distdb_sim::cluster::{Fault, Outcome, Plan, run};
 use std::{
     collections::BTreeMap,
     panic::catch_unwind,

@@ -2,10 +2,8 @@
 //! what notices it names the file. `DISTDB_DAMAGES` says how many to try, `DISTDB_CRASH_SEED` where to begin.
 
 use crate::{amount, on_all_cores, seed};
-use distdb::testing::{
-    damage::{Damage, End, Ended, Notice},
-    random::Random,
-};
+use distdb::base::generate::Random;
+use distdb_sim::damage::{Damage, End, Ended, Notice};
 use std::{collections::BTreeMap, path::Path, sync::Mutex};
 
 /// How many times the files of one history are damaged.

@@ -2,10 +2,8 @@
 //! transaction, and never more. `DISTDB_IO_ERRORS` says how many failures to try, `DISTDB_CRASH_SEED` where to begin.
 
 use crate::{amount, on_all_cores, plan, seed};
-use distdb::{
-    env::sim::Faults,
-    testing::{bank::Mix, crash},
-};
+use distdb::env::sim::Faults;
+use distdb_sim::{bank::Mix, crash};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How often an operation fails, in a million.

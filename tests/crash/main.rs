@@ -1,7 +1,7 @@
 //! A node is stopped at its k-th disk operation, for every k; unsynced writes are torn, lost and reordered; it starts
 //! again, and every acknowledged transaction must be there as a whole, and nothing else.
 //!
-//! The workloads are `distdb::testing::bank`, the lives of the node are in `distdb::testing::crash`. All of it is simulated
+//! The workloads are `distdb_sim::bank`, the lives of the node are in `distdb_sim::crash`. All of it is simulated
 //! and follows from the seed, so a failure is repeated by running its plan again. `DISTDB_CRASH_POINTS` says how many to try
 //! (a history has 2000 for each of five workloads), `DISTDB_CRASH_SECONDS` in how much time, `DISTDB_CRASH_POINTS_MIN` how many it
 //! must be by then, and `DISTDB_CRASH_SEED` which history comes first.
@@ -17,7 +17,7 @@ mod errors;
 mod migrations;
 mod scaling;
 
-use distdb::testing::{
+use distdb_sim::{
     bank::{self, Mix},
     crash,
 };

@@ -1,9 +1,7 @@
 //! Concurrent schema changes in a simulated cluster under faults, and the controls of their checker.
 
-use distdb::{
-    testing::cluster::{Adjust, Fault, Plan, run},
-    txn::Broken,
-};
+use distdb::txn::Broken;
+use distdb_sim::cluster::{Adjust, Fault, Plan, run};
 
 fn plan(seed: u64) -> Plan {
     Plan { nodes: 3, cores: 1, away: None, faults: 4, clients: 0, migration_clients: 4, ..Plan::of(seed) }

@@ -4,7 +4,7 @@
 //! `DISTDB_SCALING_STRIDE=n` tries every n-th operation.
 
 use crate::{amount, on_all_cores, seed};
-use distdb::testing::cluster::{Outcome, Plan, Restart, Tables, run};
+use distdb_sim::cluster::{Outcome, Plan, Restart, Tables, run};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// No start has so many disk operations.

@@ -5,7 +5,7 @@ use crate::{
     api::{Api, resolve},
     harness::Folder,
 };
-use distdb::testing::random::Random;
+use distdb::base::generate::Random;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 

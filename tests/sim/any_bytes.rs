@@ -3,12 +3,12 @@
 //!
 //! Where a first byte chooses (a type, a format), it is taken modulo the choices, so that every input is a valid one.
 
-use crate::{
+use distdb::{
     Result,
     base::{
         batch::Batch,
         ids::{ColumnId, TableId},
-        key, limits, merge, protobuf,
+        key, limits, merge,
         row::{self, RowReader},
         session::SessionToken,
         text::Style,
@@ -229,6 +229,7 @@ pub fn manifest(bytes: &[u8]) {
 
 /// A small catalog to bind against.
 pub fn catalog() -> Catalog {
+    sql::system::SYSTEM_CATALOG.install();
     let mut catalog = Catalog::bootstrap(2);
     let database = catalog.database("distdb").expect("the first database").id;
     let schema = catalog.resolve_schema(database, "public").expect("the first schema").id;
@@ -391,18 +392,7 @@ pub fn copy(bytes: &[u8]) {
 
 /// Messages between replicas and records of what they keep: what is read can be written, and is the same from then on.
 pub fn raft(bytes: &[u8]) {
-    for encoding in protobuf::Encoding::ALL {
-        for message in consensus::decode(encoding, bytes.to_vec().into()).into_iter().flatten() {
-            let mut again = Vec::new();
-            message.encode(encoding, &mut again);
-            assert_eq!(consensus::decode(encoding, again.into()).ok(), Some(vec![message]));
-        }
-    }
-    if let Ok(record) = consensus::Write::decode(bytes.to_vec().into()) {
-        let mut again = Vec::new();
-        record.encode(&mut again);
-        assert_eq!(consensus::Write::decode(again.into()).ok(), Some(record));
-    }
+    consensus::round_trip::check(bytes);
 }
 
 /// What a peer sends: as many frames, or the same complaint, however the network cuts it.
@@ -436,13 +426,13 @@ pub fn message(bytes: &[u8]) {
 /// A message of the key-value protocol: a request is the same when a router has passed it on, and a partition map that a driver
 /// accepts has a tablet for every key.
 pub fn kv(bytes: &[u8]) {
-    use crate::transport::kv::{Key, Outcome, Request, Response};
+    use distdb::transport::kv::{Key, Outcome, Request, Response};
     use prost::Message as _;
     if let Ok(request) = Request::parse(bytes.to_vec().into()) {
         assert_eq!(Request::parse(request.encode_to_vec().into()).ok(), Some(request));
     }
     if let Ok(Response { result: Some(Outcome::Map(map)), .. }) = Response::decode(bytes)
-        && let Ok(map) = crate::client::PartitionMap::new(map)
+        && let Ok(map) = distdb::client::PartitionMap::new(map)
     {
         let key = Key { partition_key: bytes.to_vec().into(), clustering_key: vec![0; 3].into() };
         assert!(map.owners().contains_key(&map.partition_of(&key)));

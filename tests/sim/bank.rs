@@ -15,8 +15,8 @@
 //! Rules: acknowledged → there. Refused → not there. Neither (the node stopped first) → there as a whole or not at all.
 //! Every balance is what the receipts say; so the sum never changes, at no snapshot.
 
-use super::random::Random;
-use crate::{
+use distdb::base::generate::Random;
+use distdb::{
     base::{
         ids::{IndexId, PartitionId, StorageId, TabletId, TransactionId},
         key,
@@ -431,7 +431,7 @@ impl<'a> Teller<'a> {
                 let _ = shard.router().call(*target, calls::Forget { transactions: vec![transaction] }).await;
             }
         };
-        self.shard.env().spawn(crate::env::TaskClass::Query, telling).detach();
+        self.shard.env().spawn(distdb::env::TaskClass::Query, telling).detach();
         Ok(())
     }
 }

@@ -5,8 +5,9 @@
 //! starts again (perhaps to stop again while it recovers) and everything is read back and compared with what clients were
 //! told. Everything follows from the seed.
 
-use super::{bank, random::Random};
-use crate::{
+use super::bank;
+use distdb::base::generate::Random;
+use distdb::{
     base::ids::ShardId,
     catalog::Catalog,
     env::{
@@ -144,6 +145,8 @@ pub fn boot(simulation: &Simulation, node: &Node, plan: &Plan, folder: &str) -> 
         let dir = PathBuf::from(format!("{folder}/shard-{id}"));
         let opening = async move {
             let options = shard::Options {
+                system_catalog: &distdb::sql::system::SYSTEM_CATALOG,
+                bind_rules: distdb::sql::bind::multi_rules::bind_rules,
                 id: ShardId(id as u16),
                 node_name: "test".into(),
                 zone: None,
@@ -253,7 +256,7 @@ pub fn check(simulation: &Simulation, shards: &[Shard], plan: &Plan, ledger: &ba
                 ));
             }
         }
-        Ok::<_, crate::error::Error>(violations)
+        Ok::<_, distdb::error::Error>(violations)
     };
     match simulation.block_on(shards[0].env(), STEPS_MAX, checking) {
         Some(Ok(violations)) => violations,

@@ -12,9 +12,9 @@
 use super::{
     bank,
     crash::{self, FOLDER},
-    random::Random,
 };
-use crate::{
+use distdb::base::generate::Random;
+use distdb::{
     base::ids::ShardId,
     env::sim::{Disk, Faults, Simulation},
     node::inspect,

@@ -5,15 +5,32 @@
 //! Start with [`crash`] and [`bank`] for one node, [`damage`] for what happens to its files, [`cluster`] for several;
 //! [`any_bytes`] has the entries of the fuzz targets.
 
+// The futures of simulated scenarios nest deeper than the compiler allows by default.
+#![recursion_limit = "256"]
+
+#[cfg(all(test, not(debug_assertions)))]
+compile_error!("the controls of these tests need debug assertions: use `--profile checked` instead of `--release`");
+
 pub mod any_bytes;
 pub mod bank;
 pub mod cluster;
 pub mod crash;
 pub mod damage;
-pub mod random;
 
 #[cfg(test)]
+mod codec;
+#[cfg(test)]
+mod migration_tests;
+#[cfg(test)]
+mod node_backup_tests;
+#[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod thread_tests;
+
+// The files that are included from other crates import these as they do there.
+#[cfg(test)]
+use distdb::{base, catalog, env, error, shard, sql, storage, txn};
 
 /// Simulations spend much of their time allocating, so the unit tests use the node's allocator.
 #[cfg(test)]

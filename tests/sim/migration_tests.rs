@@ -1,12 +1,26 @@
 //! The migration of a simulated node, stopped at each of its disk operations.
 
-use super::*;
-use crate::{
-    base::{ids::StorageId, limits::RECORD_KEY_BYTES_MAX},
+use crate::{bank, crash};
+use distdb::{
+    base::{
+        ids::{IndexId, PartitionId, StorageId, TabletId},
+        key,
+        limits::RECORD_KEY_BYTES_MAX,
+        time::Timestamp,
+        write::{Write, WriteKind},
+    },
+    catalog::{self, KEY_VALUE_STORAGE},
     env::sim::{Disk, Faults, Node, Simulation},
-    testing::{bank, crash},
+    kv::records,
+    node::migrate::{change_catalog, commit, copy_tablet, migrate},
+    rpc::calls,
+    shard::Shard,
+    txn::ReadView,
 };
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+/// Small, so that few keys make several pages.
+const PAGE_ROWS: u32 = 16;
 const STEPS_MAX: u64 = 2_000_000;
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -63,7 +77,7 @@ fn start(simulation: &Simulation, node: &Node, plan: &crash::Plan) -> Option<Vec
     let first = shards[0].clone();
     let starting = async move {
         first.control().start_node().await?;
-        run(&first).await
+        migrate(&first, PAGE_ROWS).await
     };
     simulation.block_on(&node.env(), STEPS_MAX, starting)?.ok().map(|()| shards)
 }
@@ -131,7 +145,7 @@ fn a_start_goes_on_from_the_mark() {
         shard.control().start_node().await.unwrap();
         change_catalog(&shard, |catalog| catalog.add_records(true)).await.unwrap();
         let layout = records::layout(shard.kv()).unwrap();
-        let copy = async || copy_tablet(&shard, &layout, TabletId(0)).await.unwrap();
+        let copy = async || copy_tablet(&shard, &layout, TabletId(0), PAGE_ROWS).await.unwrap();
         [copy().await, copy().await]
     };
     assert_eq!(simulation.block_on(&node.env(), STEPS_MAX, copying), Some([records().len(), 0]));

@@ -1,11 +1,17 @@
 //! Copies of simulated cores while the bank's clients are at work on them, made nodes again and compared with what the clients
 //! were told.
 
-use super::{
+use crate::{
+    bank,
+    crash::{self, FOLDER, Plan},
+};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use distdb::node::backup::{
     files::{Copier, Segment, Tree},
     hold::{self, Core},
 };
-use crate::{
+use distdb::{
+    base::generate::Random,
     env::{
         TaskClass,
         sim::{Disk, Faults, Simulation},
@@ -13,13 +19,7 @@ use crate::{
     error::Result,
     node::Progress,
     shard::Shard,
-    testing::{
-        bank,
-        crash::{self, FOLDER, Plan},
-        random::Random,
-    },
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{cell::RefCell, collections::BTreeSet, path::Path, rc::Rc, time::Duration};
 
 const COPY: &str = "/copy";

@@ -1,7 +1,8 @@
 //! A few of the crash tests' runs, quick enough for every build; `tests/crash` has the long list.
 
-use super::{any_bytes, bank, crash, random::Random};
-use crate::{
+use super::{any_bytes, bank, crash};
+use distdb::base::generate::Random;
+use distdb::{
     base::{
         generate::{Generator, column_types},
         key::encode_value,
@@ -167,7 +168,7 @@ fn after_steps(keys: &[Vec<u8>], steps: u64) -> Numbered {
     rows.map(|(place, key)| (key.clone(), if is_deleted(place) { last } else { written })).collect()
 }
 
-async fn step(shard: &Shard, keys: &[Vec<u8>], number: u64) -> crate::Result<()> {
+async fn step(shard: &Shard, keys: &[Vec<u8>], number: u64) -> distdb::Result<()> {
     let value = number.to_be_bytes();
     if number.is_multiple_of(2) {
         return shard.local_batch(keys.iter().map(|key| (&key[..], Some(&value[..])))).await;
@@ -261,7 +262,7 @@ fn deleted_ranges_are_bounded() {
 
 /// Where the fuzz targets keep a folder for each of them.
 fn fuzz_folder(kind: &str, entry: &str) -> std::path::PathBuf {
-    std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tools/fuzz").join(kind).join(entry)
+    distdb::base::golden::repository().join("tools/fuzz").join(kind).join(entry)
 }
 
 /// Runs an entry over every file of a folder; gives how many there were.
@@ -306,7 +307,7 @@ fn changed_seeds_break_nothing() {
 #[test]
 fn changed_protobuf_calls_break_nothing() {
     let mut random = Random::new(7, 2);
-    for (_, sample) in crate::rpc::codec::seeds::samples(crate::base::protobuf::Encoding::Protobuf) {
+    for (_, sample) in crate::codec::seeds::samples(distdb::base::protobuf::Encoding::Protobuf) {
         (0..rounds()).for_each(|_| any_bytes::message(&changed(&sample, &mut random)));
     }
 }
@@ -346,10 +347,10 @@ fn seeds_of_our_formats_are_kept() {
         let row = encode(1, &[value, generator.value(data_type), Value::Null], &[data_type; 3]);
         keep("row", &name, &[&[3, choice, choice, choice], &row[..]].concat());
     }
-    for (name, bytes) in crate::rpc::codec::seeds::samples(crate::base::protobuf::Encoding::Legacy) {
+    for (name, bytes) in crate::codec::seeds::samples(distdb::base::protobuf::Encoding::Legacy) {
         keep("message", &name, &bytes);
     }
-    for (name, bytes) in crate::rpc::codec::seeds::samples(crate::base::protobuf::Encoding::Protobuf) {
+    for (name, bytes) in crate::codec::seeds::samples(distdb::base::protobuf::Encoding::Protobuf) {
         keep("message", &format!("protobuf-{name}"), &bytes);
     }
     let shape = Shape { block_bytes: 300, restart_interval: 3, filter_bits_per_key: 10, compress: true };

@@ -107,7 +107,7 @@ pub fn panics(source: &Source) -> Vec<Measure> {
     let offsets: Vec<usize> = places.map(|(at, _)| at).collect();
     let Some(first) = offsets.iter().min() else { return Vec::new() };
     let (name, line) = (source.path.clone(), source.line(*first));
-    vec![Measure { kind: "panic", name, line, path: source.path.clone(), value: offsets.len(), limit: 0 }]
+    vec![Measure { kind: "panic", name, line, path: source.file.clone(), value: offsets.len(), limit: 0 }]
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Rows: a folder imports from lower rows only, and some from fewer still.
 
 use crate::{
-    ONLY, PURE, ROWS, WITHOUT_SQL,
+    ONLY, PURE, ROWS, TEST_SUPPORT, WITHOUT_SQL,
     paths::{area_named, named},
     source::{Finding, Source},
 };
@@ -11,13 +11,14 @@ const ROOT: &[&str] = &["Error", "Result"];
 
 pub fn check(source: &Source) -> Vec<Finding> {
     let Some(from) = source.area() else { return Vec::new() };
-    if from == "lib" || from == "testing" {
+    if from == "lib" {
         return Vec::new();
     }
     let paths = named(&source.live);
     let wrong = paths.iter().filter_map(|named| {
         let to = area_named(source, &named.path)?;
-        let why = refusal(from, to)?;
+        let is_for_tests = TEST_SUPPORT.iter().any(|module| named.path.contains(module));
+        let why = if is_for_tests { "only tests may use it".into() } else { refusal(from, to)? };
         Some(source.finding(named.offset, "import", format!("`{from}` imports `{}`: {why}", named.path)))
     });
     wrong.collect()
@@ -31,9 +32,6 @@ fn refusal(from: &str, to: &str) -> Option<String> {
     let joined = matches!((from, to), ("base", "error") | ("error", "base") | ("node", "config") | ("main", "cli"));
     if from == to || joined || ROOT.contains(&to) || to.ends_with('!') {
         return None;
-    }
-    if to == "testing" {
-        return Some("`testing` is for tests and tools".into());
     }
     let Some(row_to) = row(to) else {
         return Some(format!(
@@ -63,6 +61,7 @@ fn canaries() {
     for folder in WITHOUT_SQL {
         assert!(breaks(&format!("src/{folder}/mod.rs"), "use crate::sql::plan::Node;"), "SQL in the data layer");
     }
+    assert!(breaks("src/shard/txn/mod.rs", "use crate::tablet::TabletSet;"), "upward, inside one crate");
     assert!(breaks("src/tablet/set.rs", "use crate::rpc::Router;"), "a tablet that routes");
     assert!(breaks("src/kv/mod.rs", "use crate::shard::Shard;"), "a part that refers to the whole");
     assert!(breaks("src/kv/mod.rs", "use crate::fragment::Fragments;"), "a neighbour on row 7");
@@ -72,8 +71,8 @@ fn canaries() {
     assert!(breaks("src/cli/sql.rs", "use crate::coordinator::Session;"), "the command line inside the server");
     assert!(breaks("src/main.rs", "use distdb::node;"), "a thick main");
     assert!(breaks("src/base/key.rs", "use crate::Node;"), "through the root");
-    assert!(breaks("src/txn/mod.rs", "use crate::testing::disk;"), "testing in live code");
-    assert!(!breaks("src/txn/mod.rs", "#[cfg(test)]\nmod tests { use crate::testing::disk; }"));
+    assert!(breaks("src/txn/mod.rs", "use crate::base::generate::Random;"), "test support in live code");
+    assert!(!breaks("src/txn/mod.rs", "#[cfg(test)]\nmod tests { use crate::base::generate::Random; }"));
     assert!(!breaks(
         "src/shard/mod.rs",
         "use crate::{Error, env::Env, sql::plan::Node, storage::lsm}; // crate::server"

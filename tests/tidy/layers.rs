@@ -30,8 +30,8 @@ pub fn measure(sources: &[Source]) -> Vec<Measure> {
             let name = format!("{folder}::{from}->{to}");
             let empty = Measure { kind: "layer", name: name.clone(), path: String::new(), line: 0, value: 0, limit: 0 };
             let measure = measures.entry(name).or_insert(empty);
-            measure.value += usize::from(measure.path != import.source.path);
-            (measure.path, measure.line) = (import.source.path.clone(), import.source.line(import.offset));
+            measure.value += usize::from(measure.path != import.source.file);
+            (measure.path, measure.line) = (import.source.file.clone(), import.source.line(import.offset));
         }
     }
     measures.into_values().collect()
@@ -60,7 +60,8 @@ fn imports(source: &Source) -> Vec<Import<'_>> {
     let mut imports = Vec::new();
     for found in named(&source.live) {
         let is_relevant = match from.len() {
-            1 => found.imported,
+            // A module of the crate below is re-exported under its own name.
+            1 => found.imported && !found.path.starts_with("distdb_"),
             _ => found.path.starts_with("crate::") || found.path.starts_with("super::"),
         };
         if is_relevant

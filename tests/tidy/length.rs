@@ -17,7 +17,7 @@ pub fn measure(source: &Source) -> Vec<Measure> {
         .map(|(name, line, lines)| Measure {
             kind: "function",
             name: format!("{}::{name}", source.path),
-            path: source.path.clone(),
+            path: source.file.clone(),
             line,
             value: lines,
             limit: FUNCTION_LINES_MAX,
@@ -25,7 +25,7 @@ pub fn measure(source: &Source) -> Vec<Measure> {
         .collect();
     let lines = file_lines(source);
     if lines > FILE_LINES_MAX && !is_generated(source) {
-        let (name, path) = (source.path.clone(), source.path.clone());
+        let (name, path) = (source.path.clone(), source.file.clone());
         long.push(Measure { kind: "file", name, path, line: 1, value: lines, limit: FILE_LINES_MAX });
     }
     long

@@ -24,7 +24,9 @@ pub fn check(source: &Source) -> Vec<Finding> {
             findings.push(source.finding(named.offset, "unfinished", format!("`{}` is not left behind", named.path)));
         }
     }
-    for named in named(&source.live).iter().filter(|named| named.imported && named.path.ends_with("::*")) {
+    // A module that two crates share re-exports its lower half whole.
+    let is_wildcard = |path: &str| path.ends_with("::*") && !path.starts_with("distdb_exec::sql::");
+    for named in named(&source.live).iter().filter(|named| named.imported && is_wildcard(&named.path)) {
         findings.push(source.finding(named.offset, "wildcard", format!("`use {}`: name what you use", named.path)));
     }
     for (at, _) in source.code.match_indices("#[ignore") {

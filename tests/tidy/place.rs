@@ -1,16 +1,20 @@
 //! Where things lie: nothing at the top or in `src` that the design does not list, and a map that names all of it.
 
-use crate::{ROWS, TOP, source::Finding};
-use std::{fs, path::Path};
+use crate::{
+    ROWS, TOP,
+    source::{Finding, Source},
+};
+use std::{collections::BTreeSet, fs, path::Path};
 
 /// The page that describes every module.
 const MAP: &str = "docs/architecture.md";
 
-pub fn check_tree(root: &Path) -> Vec<Finding> {
+pub fn check_tree(root: &Path, sources: &[Source]) -> Vec<Finding> {
     let ignored = fs::read_to_string(root.join(".gitignore")).unwrap_or_default();
     let map = fs::read_to_string(root.join(MAP)).unwrap_or_default();
     let mut findings = check_top(&names(root), &ignored);
-    findings.extend(check_src(&names(&root.join("src")), &map));
+    let modules = sources.iter().filter_map(|source| source.path.strip_prefix("src/")?.split('/').next());
+    findings.extend(check_src(&Vec::from_iter(BTreeSet::from_iter(modules.map(String::from))), &map));
     findings.extend(check_manifest(&fs::read_to_string(root.join("Cargo.toml")).unwrap_or_default()));
     findings
 }
@@ -47,7 +51,7 @@ fn check_src(names: &[String], map: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     for name in names {
         let area = name.strip_suffix(".rs").unwrap_or(name);
-        let listed = ROWS.iter().any(|(row, _)| *row == area) || ["lib", "testing"].contains(&area);
+        let listed = ROWS.iter().any(|(row, _)| *row == area) || area == "lib";
         if !listed {
             findings.push(finding(
                 &format!("src/{name}"),

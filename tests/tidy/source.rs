@@ -3,6 +3,7 @@
 //! Blanking keeps every byte's place, so that line numbers stay right. It is not a parser: it knows comments, strings,
 //! characters against lifetimes, and braces.
 
+use crate::{TEST_SUPPORT, crates::module_path};
 use std::{fmt, fs, path::Path};
 
 /// One broken rule at one place.
@@ -19,8 +20,11 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A file, with its path from the top of the repository.
+/// A Rust file.
 pub struct Source {
+    /// Its path from the top of the repository.
+    pub file: String,
+    /// The same without the folder of its crate, which the rules do not care about.
     pub path: String,
     pub text: String,
     /// Comments and the insides of literals are blanks.
@@ -34,7 +38,8 @@ pub struct Source {
 }
 
 impl Source {
-    pub fn new(path: &str, text: &str) -> Source {
+    pub fn new(file: &str, text: &str) -> Source {
+        let path = module_path(file);
         let (code, literals) = blank_comments_and_literals(text);
         let mut live = code.clone().into_bytes();
         let mut test_modules = Vec::new();
@@ -45,9 +50,9 @@ impl Source {
             blank(&mut live, start, end);
         }
         let live =
-            if is_test_path(path) { " ".repeat(code.len()) } else { String::from_utf8_lossy(&live).into_owned() };
-        let (path, text) = (path.to_string(), text.to_string());
-        Source { path, text, code, live, literals, test_modules }
+            if is_test_path(&path) { " ".repeat(code.len()) } else { String::from_utf8_lossy(&live).into_owned() };
+        let (file, text) = (file.to_string(), text.to_string());
+        Source { file, path, text, code, live, literals, test_modules }
     }
 
     /// Whether the file holds nothing but tests (or helpers for tests).
@@ -68,7 +73,7 @@ impl Source {
     }
 
     pub fn finding(&self, offset: usize, rule: &'static str, message: impl Into<String>) -> Finding {
-        Finding { path: self.path.clone(), line: self.line(offset), rule, message: message.into() }
+        Finding { path: self.file.clone(), line: self.line(offset), rule, message: message.into() }
     }
 }
 
@@ -89,7 +94,7 @@ pub fn load(root: &Path) -> Vec<Source> {
         .collect();
     let below_tests: Vec<String> = sources.iter().flat_map(test_module_prefixes).collect();
     for source in &mut sources {
-        let stem = source.path.trim_end_matches(".rs");
+        let stem = source.file.trim_end_matches(".rs");
         if below_tests.iter().any(|prefix| stem == prefix || stem.starts_with(&format!("{prefix}/"))) {
             source.live = " ".repeat(source.code.len());
         }
@@ -111,7 +116,7 @@ fn walk(folder: &Path, files: &mut Vec<std::path::PathBuf>) {
 
 /// Where the files of a file's test-only modules lie, without `.rs`.
 fn test_module_prefixes(source: &Source) -> Vec<String> {
-    let stem = source.path.trim_end_matches(".rs");
+    let stem = source.file.trim_end_matches(".rs");
     let folder = match stem.rsplit_once('/') {
         Some((folder, "mod" | "lib" | "main")) => folder,
         _ => stem,
@@ -120,8 +125,12 @@ fn test_module_prefixes(source: &Source) -> Vec<String> {
 }
 
 fn is_test_path(path: &str) -> bool {
+    let is_in = |module: &&str| {
+        let rest = path.strip_prefix(&format!("src/{}", module.replace("::", "/")));
+        rest.is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
+    };
     path.starts_with("tests/")
-        || path.starts_with("src/testing")
+        || TEST_SUPPORT.iter().any(is_in)
         || path.ends_with("/tests.rs")
         || path.contains("/tests/")
 }

@@ -372,7 +372,7 @@ fn extend<T: Clone>(to: &mut Vec<T>, from: &[T]) -> bool {
 }
 
 /// About how many bytes a value holds, itself included.
-pub(crate) fn value_bytes(value: &Value) -> usize {
+pub fn value_bytes(value: &Value) -> usize {
     let outside = match value {
         Value::Text(text) => text.len(),
         Value::Bytea(bytes) => bytes.len(),

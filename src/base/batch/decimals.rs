@@ -273,8 +273,8 @@ mod tests {
     use super::*;
     use crate::base::{
         batch::{Batch, Pick},
-        generate::Generator,
-        numeric::{Numeric, decimal::tests::any_decimal},
+        generate::{Generator, any_decimal},
+        numeric::Numeric,
         types::{DataType, TypeKind},
     };
 

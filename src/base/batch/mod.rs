@@ -13,10 +13,10 @@ mod strings;
 
 pub use bitmap::Bitmap;
 pub use column::selected;
-pub(crate) use column::value_bytes;
+pub use column::value_bytes;
 pub use decimals::{Decimals, Digits};
 pub use interleave::Pick;
-pub(crate) use size::rows_within;
+pub use size::rows_within;
 
 use super::types::DataType;
 use super::value::Value;

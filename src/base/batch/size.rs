@@ -8,7 +8,7 @@ const FIXED_BYTES: usize = 8;
 impl Column {
     /// About how many bytes the value of one row takes.
     #[inline]
-    pub(crate) fn row_bytes(&self, row: usize) -> usize {
+    pub fn row_bytes(&self, row: usize) -> usize {
         match &self.data {
             ColumnData::Text(strings) => size_of::<u32>() + strings.get_bytes(row).len(),
             ColumnData::Values(values) => value_bytes(&values[row]),
@@ -23,12 +23,12 @@ impl Column {
 
 impl Batch {
     /// About how many bytes one row takes.
-    pub(crate) fn row_bytes(&self, row: usize) -> usize {
+    pub fn row_bytes(&self, row: usize) -> usize {
         self.columns.iter().map(|column| column.row_bytes(row)).sum()
     }
 
     /// At least as many bytes as any one row takes.
-    pub(crate) fn row_bytes_max(&self) -> usize {
+    pub fn row_bytes_max(&self) -> usize {
         let longest = |column: &Column| match column.has_fixed_length() {
             true => FIXED_BYTES,
             false => (0..self.rows).map(|row| column.row_bytes(row)).max().unwrap_or(0),
@@ -38,7 +38,7 @@ impl Batch {
 }
 
 /// How many of `rows` it takes to reach `bytes` in these columns, or all of them. The last one may go beyond.
-pub(crate) fn rows_within<'a>(
+pub fn rows_within<'a>(
     columns: impl IntoIterator<Item = &'a Column>,
     rows: impl ExactSizeIterator<Item = usize>,
     bytes: usize,

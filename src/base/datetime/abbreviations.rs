@@ -1,7 +1,7 @@
 //! Abbreviations of time zones, as PostgreSQL's default set has them.
 
 /// Lower case, in order; seconds east of UTC; whether it is daylight saving time.
-pub(crate) const ABBREVIATIONS: &[(&str, i32, bool)] = &[
+pub const ABBREVIATIONS: &[(&str, i32, bool)] = &[
     ("acdt", 37800, true),
     ("acsst", 37800, true),
     ("acst", 34200, false),
@@ -150,7 +150,7 @@ pub(crate) const ABBREVIATIONS: &[(&str, i32, bool)] = &[
 ];
 
 /// Those whose offset has changed over time: lower case, in order; the zone whose history says what they meant.
-pub(crate) const ZONE_ABBREVIATIONS: &[(&str, &str)] = &[
+pub const ZONE_ABBREVIATIONS: &[(&str, &str)] = &[
     ("amst", "Asia/Yerevan"),
     ("anast", "Asia/Anadyr"),
     ("anat", "Asia/Anadyr"),

@@ -23,7 +23,7 @@ pub mod range;
 mod token;
 pub(crate) mod traditional;
 pub mod truncate;
-pub(crate) mod tzdb;
+pub mod tzdb;
 mod zone;
 
 pub use format::IntervalStyle;

@@ -172,7 +172,7 @@ pub fn zone_argument(text: &str) -> Result<Zone> {
 }
 
 /// The zone of `make_timestamptz`, where a signed number is east of Greenwich.
-pub(crate) fn zone_or_offset(text: &str) -> Result<Zone> {
+pub fn zone_or_offset(text: &str) -> Result<Zone> {
     let invalid = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
     if text.starts_with(|first: char| first.is_ascii_digit()) {
         let message = format!("invalid input syntax for type numeric time zone: \"{}\"", shorten(text));

@@ -1,6 +1,10 @@
 //! Random values for tests, from a seed. Values that sit on edges come often.
 
-use super::numeric::Numeric;
+mod random;
+
+pub use random::Random;
+
+use super::numeric::{Decimal, Numeric, decimal::power};
 use super::text::network::Network;
 use super::types::{DataType, KINDS, TypeKind};
 use super::value::{Array, Interval, Value};
@@ -9,7 +13,7 @@ use num_bigint::BigInt;
 use std::sync::Arc;
 
 /// A small random generator (splitmix64).
-pub(crate) struct Generator(u64);
+pub struct Generator(u64);
 
 impl Generator {
     pub fn new(seed: u64) -> Generator {
@@ -152,7 +156,24 @@ impl Generator {
 }
 
 /// Types that columns can have, and arrays of them.
-pub(crate) fn column_types() -> Vec<DataType> {
+pub fn column_types() -> Vec<DataType> {
     let kinds = KINDS.iter().filter(|kind| !kind.is_pseudo() && kind.array_oid() != 0);
     kinds.flat_map(|kind| [DataType::of(*kind), DataType::array_of(*kind)]).collect()
+}
+
+/// Mostly short, else of any length, at the limits of 64 and 128 bits, or ending in zeros or a half.
+pub fn any_decimal(random: &mut Generator) -> Decimal {
+    let bits = (i128::from(random.next() as i64) << 64) | i128::from(random.next());
+    let near = random.below(3) as i128;
+    let digits = match random.below(12) {
+        0 => [i128::MAX - near, i128::MIN + near][random.below(2)],
+        1 => [i128::from(i64::MAX), i128::from(i64::MIN)][random.below(2)] + near - 1,
+        2 => power(random.below(39) as u8) + near - 1,
+        3 => power(random.below(37) as u8) * [5, -5, 15][random.below(3)],
+        4 => near - 1,
+        5 | 6 => bits >> random.below(128),
+        _ => bits % 1_000_000,
+    };
+    let scales = if random.below(4) == 0 { 39 } else { 5 };
+    Decimal { digits, scale: random.below(scales) as u8 }
 }

@@ -74,7 +74,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 
 /// The same in the memory of the prefix.
 #[inline]
-pub(crate) fn into_prefix_end(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
+pub fn into_prefix_end(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|&byte| byte != 0xFF)?;
     prefix.truncate(last + 1);
     prefix[last] += 1;

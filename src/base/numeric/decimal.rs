@@ -229,26 +229,9 @@ impl Decimal {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+pub mod tests {
     use super::*;
-    use crate::base::generate::Generator;
-
-    /// Mostly short, else of any length, at the limits of 64 and 128 bits, or ending in zeros or a half.
-    pub(crate) fn any_decimal(random: &mut Generator) -> Decimal {
-        let bits = (i128::from(random.next() as i64) << 64) | i128::from(random.next());
-        let near = random.below(3) as i128;
-        let digits = match random.below(12) {
-            0 => [i128::MAX - near, i128::MIN + near][random.below(2)],
-            1 => [i128::from(i64::MAX), i128::from(i64::MIN)][random.below(2)] + near - 1,
-            2 => power(random.below(39) as u8) + near - 1,
-            3 => power(random.below(37) as u8) * [5, -5, 15][random.below(3)],
-            4 => near - 1,
-            5 | 6 => bits >> random.below(128),
-            _ => bits % 1_000_000,
-        };
-        let scales = if random.below(4) == 0 { 39 } else { 5 };
-        Decimal { digits, scale: random.below(scales) as u8 }
-    }
+    use crate::base::generate::{Generator, any_decimal};
 
     #[test]
     fn decimals_compute_what_numerics_do() {

@@ -93,7 +93,8 @@ impl Numeric {
     }
 
     /// The bytes that the digits take.
-    pub(crate) fn heap_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn heap_bytes(&self) -> usize {
         self.parts().map_or(0, |(digits, _)| 8 * words(&digits))
     }
 

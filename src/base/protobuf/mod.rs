@@ -4,9 +4,6 @@
 
 use super::varint::{self, put_number};
 
-#[cfg(test)]
-pub(crate) mod testing;
-
 /// `fixed32 magic = 1`, with which every outermost message begins. A legacy message has its version there, or the number of a
 /// node, tablet or SSTable, and none of these gets so large.
 pub const MAGIC: &[u8] = b"\x0Dddb1";

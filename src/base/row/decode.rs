@@ -51,7 +51,7 @@ impl<'a> RowReader<'a> {
 
     /// The bytes of a text or `bytea` column that the row has, where they lie. `None` stands for NULL.
     #[inline]
-    pub(crate) fn bytes_at(&self, position: usize, is_text: bool) -> Result<Option<&'a [u8]>> {
+    pub fn bytes_at(&self, position: usize, is_text: bool) -> Result<Option<&'a [u8]>> {
         let mut cursor = self.cursor;
         for _ in 0..position {
             cursor.skip().ok_or_else(broken)?;

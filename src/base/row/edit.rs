@@ -11,7 +11,7 @@ const GROWTH_BYTES: usize = 16;
 
 /// Decodes the columns at these ascending positions into `values`, which is indexed by position. `None` if the row is broken, or
 /// has another number of columns than `values`.
-pub(crate) fn read_columns(row: &[u8], wanted: &[(usize, DataType)], values: &mut [Value]) -> Option<()> {
+pub fn read_columns(row: &[u8], wanted: &[(usize, DataType)], values: &mut [Value]) -> Option<()> {
     let (mut cursor, ..) = head(row).filter(|(_, columns, _)| *columns == values.len())?;
     let mut next = 0;
     for &(position, data_type) in wanted {
@@ -23,7 +23,7 @@ pub(crate) fn read_columns(row: &[u8], wanted: &[(usize, DataType)], values: &mu
 }
 
 /// A copy of a row with another schema version, and with the `values` at these ascending positions. `None` as above.
-pub(crate) fn replace_columns(row: &[u8], version: u32, positions: &[usize], values: &[Value]) -> Option<Vec<u8>> {
+pub fn replace_columns(row: &[u8], version: u32, positions: &[usize], values: &[Value]) -> Option<Vec<u8>> {
     let (mut cursor, ..) = head(row).filter(|(_, columns, _)| *columns == values.len())?;
     let mut changed = Vec::with_capacity(row.len() + GROWTH_BYTES);
     let (mut encoder, mut next) = (RowEncoder::new(version, values.len(), &mut changed), 0);

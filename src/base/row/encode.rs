@@ -21,7 +21,7 @@ pub fn encode(version: u32, values: &[Value], types: &[DataType]) -> Vec<u8> {
 }
 
 /// Bytes of the text and bytea values of a row, which its stored form has at least.
-pub(crate) fn string_bytes(values: &[Value]) -> usize {
+pub fn string_bytes(values: &[Value]) -> usize {
     let bytes = |value: &Value| match value {
         Value::Text(text) => text.len(),
         Value::Bytea(bytes) => bytes.len(),

@@ -14,7 +14,7 @@ use crate::{
 use std::sync::Arc;
 
 /// Fails for more bits than a value may have.
-pub(crate) fn check_length(bits: usize) -> Result<()> {
+pub fn check_length(bits: usize) -> Result<()> {
     fiber::charge(bits);
     if bits <= TEXT_LENGTH_MAX as usize {
         return Ok(());

@@ -1,7 +1,7 @@
 //! Numbers that are written with underscores, or as `0x1F`, `0o17` or `0b11`.
 
 /// The radix that the start of a number names.
-pub(crate) fn radix_of(text: &[u8]) -> Option<u32> {
+pub fn radix_of(text: &[u8]) -> Option<u32> {
     match text {
         [b'0', b'x' | b'X', ..] => Some(16),
         [b'0', b'o' | b'O', ..] => Some(8),
@@ -11,7 +11,7 @@ pub(crate) fn radix_of(text: &[u8]) -> Option<u32> {
 }
 
 /// The same number in plain decimal notation. `None` if it has neither form, or has it wrongly.
-pub(crate) fn to_decimal(text: &str) -> Option<String> {
+pub fn to_decimal(text: &str) -> Option<String> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (sign, bytes) = (&text[..text.len() - unsigned.len()], unsigned.as_bytes());
     let radix = radix_of(bytes);

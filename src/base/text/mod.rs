@@ -9,13 +9,13 @@
 //! are not resolved here: only their numbers are.
 
 mod array;
-pub(crate) mod bits;
+pub mod bits;
 mod columns;
-pub(crate) mod digits;
-pub(crate) mod network;
+pub mod digits;
+pub mod network;
 mod number;
 mod plain;
-pub(crate) mod positions;
+pub mod positions;
 pub(crate) mod search;
 mod style;
 pub(crate) mod user;
@@ -23,9 +23,13 @@ pub(crate) mod user;
 pub use columns::write_column_value;
 pub use style::{ByteaOutput, Style};
 
-pub(crate) use number::{invalid, shorten, write_float_4, write_float_8};
+pub use number::shorten;
+pub(crate) use number::{invalid, write_float_4, write_float_8};
+pub use plain::char_byte;
+pub use plain::char_text;
 pub use plain::cut_to_bytes;
-pub(crate) use plain::{char_byte, char_text, fit, parse_hexadecimal};
+pub(crate) use plain::fit;
+pub use plain::parse_hexadecimal;
 
 use crate::base::datetime::{self, format};
 use crate::base::json;

@@ -21,7 +21,7 @@ const FAMILY_V6: u8 = 3;
 
 /// An IP address with the length of its network mask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Network {
+pub struct Network {
     pub is_v6: bool,
     pub address: u128,
     pub bits: u8,
@@ -150,7 +150,7 @@ pub(crate) fn send(value: &Value, data_type: DataType, _: &Style, out: &mut Vec<
 }
 
 /// The EUI-64 form of a six-byte address.
-pub(crate) fn widened_mac(bytes: &[u8]) -> Vec<u8> {
+pub fn widened_mac(bytes: &[u8]) -> Vec<u8> {
     match *bytes {
         [a, b, c, d, e, f] => vec![a, b, c, 0xFF, 0xFE, d, e, f],
         _ => bytes.to_vec(),

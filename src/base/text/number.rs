@@ -18,7 +18,7 @@ pub(crate) fn invalid(kind: TypeKind, text: &str) -> Error {
 }
 
 /// Error messages quote what was wrong, but not megabytes of it.
-pub(crate) fn shorten(text: &str) -> &str {
+pub fn shorten(text: &str) -> &str {
     const QUOTED_BYTES_MAX: usize = 1000;
     let mut end = text.len().min(QUOTED_BYTES_MAX);
     while !text.is_char_boundary(end) {

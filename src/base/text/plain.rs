@@ -35,7 +35,7 @@ pub(super) fn parse_text(text: &str, data_type: DataType) -> Result<String> {
 }
 
 /// The byte that a text means as a `"char"`: an octal escape, or else its first byte.
-pub(crate) fn char_byte(text: &str) -> u8 {
+pub fn char_byte(text: &str) -> u8 {
     match *text.as_bytes() {
         [b'\\', a @ b'0'..=b'7', b @ b'0'..=b'7', c @ b'0'..=b'7'] => (a - b'0') << 6 | (b - b'0') << 3 | (c - b'0'),
         [first, ..] => first,
@@ -44,7 +44,7 @@ pub(crate) fn char_byte(text: &str) -> u8 {
 }
 
 /// The text of a `"char"`, which is also how its value is held.
-pub(crate) fn char_text(byte: u8) -> String {
+pub fn char_text(byte: u8) -> String {
     match byte {
         0 => String::new(),
         1..0x80 => char::from(byte).to_string(),
@@ -90,7 +90,7 @@ pub(super) fn parse_bytea(text: &str) -> Result<Vec<u8>> {
     }
 }
 
-pub(crate) fn parse_hexadecimal(digits: &str) -> Result<Vec<u8>> {
+pub fn parse_hexadecimal(digits: &str) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(digits.len() / 2);
     let mut characters = digits.chars();
     while let Some(high) = characters.next() {

@@ -13,12 +13,12 @@ pub(crate) fn receive_fixed(bytes: &[u8], data_type: DataType, _: &Style) -> Res
 }
 
 /// The bytes of a value as one big-endian number.
-pub(crate) fn number_of(value: &Value) -> u64 {
+pub fn number_of(value: &Value) -> u64 {
     let Value::Bytea(bytes) = value else { return 0 };
     bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-pub(crate) fn parse_tid(text: &str, data_type: DataType, _: &Style) -> Result<Value> {
+pub fn parse_tid(text: &str, data_type: DataType, _: &Style) -> Result<Value> {
     let read = || {
         let (block, offset) = text.trim().strip_prefix('(')?.strip_suffix(')')?.split_once(',')?;
         let (block, offset): (u32, u16) = (block.trim().parse().ok()?, offset.trim().parse().ok()?);

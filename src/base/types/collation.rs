@@ -96,7 +96,7 @@ impl Collation {
     }
 
     /// The collation of a user that [`Collation::oid`] has given an oid for.
-    pub(crate) fn of_stand_in(oid: u32) -> Option<Collation> {
+    pub fn of_stand_in(oid: u32) -> Option<Collation> {
         let number = oid.checked_sub(FIRST_OID).filter(|number| *number < NUMBERS as u32)?;
         Some(Collation(number as u16)).filter(|it| it.is_of_user())
     }
@@ -108,11 +108,11 @@ impl Collation {
     }
 
     /// The collation with a number that [`Collation::number`] gave.
-    pub(crate) fn numbered(number: u16) -> Collation {
+    pub fn numbered(number: u16) -> Collation {
         Collation(number)
     }
 
-    pub(crate) fn number(self) -> u16 {
+    pub fn number(self) -> u16 {
         self.0
     }
 

@@ -13,19 +13,19 @@ const MARK_MICROS: i64 = -0x7265_636f_7264;
 
 /// The values of a row without its description.
 #[inline]
-pub(crate) fn field_values(row: &[Value]) -> &[Value] {
+pub fn field_values(row: &[Value]) -> &[Value] {
     if let [fields @ .., _, Value::Time(MARK_MICROS)] = row { fields } else { row }
 }
 
 /// The fields that a row describes, if it does.
-pub(crate) fn described_fields(row: &[Value]) -> Option<Vec<RowField>> {
+pub fn described_fields(row: &[Value]) -> Option<Vec<RowField>> {
     let [.., Value::Bytea(encoded), Value::Time(MARK_MICROS)] = row else { return None };
     let fields: Vec<(String, DataType)> = rmp_serde::from_slice(encoded).ok()?;
     Some(fields.into_iter().map(|(name, data_type)| RowField::new(name, data_type)).collect())
 }
 
 /// A row, or an array of rows, that no longer needs its type to be read.
-pub(crate) fn describe(value: &Value, data_type: DataType, types: &Types) -> Value {
+pub fn describe(value: &Value, data_type: DataType, types: &Types) -> Value {
     let row = match value {
         Value::Record(row) => types.row(data_type, row),
         Value::Array(array) if data_type.kind.is_row() => {

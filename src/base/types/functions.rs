@@ -85,7 +85,7 @@ impl TypeKind {
 
 /// The comparison, hash and key encoding of a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub enum Order {
     /// That of [`Value::compare`].
     Natural,
     /// Blanks at the end do not count.

@@ -16,13 +16,17 @@ mod text_rules;
 mod user;
 
 pub use collation::Collation;
-pub(crate) use described::{describe, described_fields, field_values};
+pub use described::describe;
+pub use described::described_fields;
+pub use described::field_values;
 pub use facts::KINDS;
-pub(crate) use functions::Order;
+pub use functions::Order;
 pub use names::{format_modifier, kind_from_name};
-pub(crate) use row_order::{compare_fields, comparison_key};
+pub(crate) use row_order::compare_fields;
+pub use row_order::comparison_key;
 pub use text_rules::TextRules;
-pub(crate) use text_rules::{simple_lower, unicode_lower};
+pub use text_rules::simple_lower;
+pub(crate) use text_rules::unicode_lower;
 pub(crate) use user::write_placeholder;
 pub use user::{DeclaredType, EnumLabel, RowField, TypeCatalog, Types, user_array_oid, user_element_oid};
 
@@ -136,17 +140,20 @@ impl DataType {
     }
 
     /// `int2vector` or `oidvector`. They are arrays to every operator and function, and differ in their oid and their text.
-    pub(crate) const fn vector_of(kind: TypeKind) -> DataType {
+    #[doc(hidden)]
+    pub const fn vector_of(kind: TypeKind) -> DataType {
         DataType { kind, array: true, modifier: VECTOR_MODIFIER }
     }
 
     /// Whether it is one of [`DataType::vector_of`].
-    pub(crate) fn is_vector(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_vector(&self) -> bool {
         self.array && self.modifier == VECTOR_MODIFIER
     }
 
     /// The modifier as clients are told it.
-    pub(crate) fn shown_modifier(&self) -> i32 {
+    #[doc(hidden)]
+    pub fn shown_modifier(&self) -> i32 {
         match self.kind {
             TypeKind::Record => -1,
             _ => self.without_collation().modifier.max(-1),
@@ -243,7 +250,8 @@ impl TypeKind {
     }
 
     /// Types that only nodes with the feature `text_search` know.
-    pub(crate) fn is_text_search(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_text_search(self) -> bool {
         (TypeKind::Tsvector..=TypeKind::Regdictionary).contains(&self)
     }
 

@@ -29,7 +29,7 @@ pub(crate) fn compare_fields(a: &Arc<[Value]>, b: &Arc<[Value]>, shape: i32) -> 
 }
 
 /// A value that [`Value::compare`] and hashing treat as `order` treats the given one. The collations of fields do not count.
-pub(crate) fn comparison_key(value: Value, order: Order) -> Value {
+pub fn comparison_key(value: Value, order: Order) -> Value {
     match (&value, order) {
         (_, Order::Natural) => value,
         (Value::Text(text), Order::Padded | Order::Caseless | Order::UnicodeCaseless) => {

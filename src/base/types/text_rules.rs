@@ -59,12 +59,12 @@ impl TextRules {
     pub const FULL_UNICODE: TextRules = TextRules(UNICODE_CASE | FULL_CASE);
 
     /// The rules that [`TextRules::bits`] has given.
-    pub(crate) fn from_bits(bits: u32) -> TextRules {
+    pub fn from_bits(bits: u32) -> TextRules {
         TextRules(bits)
     }
 
     /// Fewer than 2^20. For the order of a built-in collation they are its number.
-    pub(crate) fn bits(self) -> u32 {
+    pub fn bits(self) -> u32 {
         self.0
     }
 
@@ -213,7 +213,7 @@ impl TextRules {
 
     /// Differs if the sort keys of an order do. It is a hash of those of many characters, so it follows the locale data that the
     /// program was linked with, whatever their release is called.
-    pub(crate) fn version(self) -> u64 {
+    pub fn version(self) -> u64 {
         VERSIONS.with_borrow_mut(|known| {
             if let Some((_, version)) = known.iter().find(|(rules, _)| *rules == self) {
                 return *version;
@@ -286,7 +286,7 @@ fn language_collation(language: &str, region: Option<&str>) -> Option<Collation>
 }
 
 /// The one letter that a letter is in lower case.
-pub(crate) fn simple_lower(letter: char) -> char {
+pub fn simple_lower(letter: char) -> char {
     // Only `İ` becomes two characters: `i` and a dot.
     letter.to_lowercase().next().unwrap_or(letter)
 }

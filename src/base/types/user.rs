@@ -100,7 +100,7 @@ impl RowField {
     }
 
     /// Whether a row of these fields prints and compares the same without knowing them.
-    pub(crate) fn are_implied(fields: &[RowField]) -> bool {
+    pub fn are_implied(fields: &[RowField]) -> bool {
         fields.iter().enumerate().all(|(position, field)| {
             let kind = field.data_type.kind;
             let is_natural = (TypeKind::Bool..=TypeKind::Uuid).contains(&kind) || kind == TypeKind::Oid;
@@ -174,7 +174,7 @@ impl Types {
     }
 
     /// Whether there is no catalog behind it.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.catalog.is_none()
     }
 

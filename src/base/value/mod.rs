@@ -7,7 +7,7 @@ mod size;
 pub use compare::{compare_floats, trim_blanks};
 pub(crate) use compare::{timetz_order, without_trailing_nulls};
 pub use rust::FromValue;
-pub(crate) use size::ArrayBuilder;
+pub use size::ArrayBuilder;
 
 use super::{numeric::Numeric, sqlstate::SqlState};
 use crate::error::{Error, Result};
@@ -78,7 +78,8 @@ impl Value {
     }
 
     /// An `int2vector` or `oidvector`: an array whose first subscript is 0.
-    pub(crate) fn vector(values: Vec<Value>) -> Value {
+    #[doc(hidden)]
+    pub fn vector(values: Vec<Value>) -> Value {
         let mut array = Array::from_values(values);
         array.dimensions.iter_mut().for_each(|(_, lower)| *lower = 0);
         Value::Array(Arc::new(array))
@@ -137,7 +138,7 @@ impl Array {
     }
 }
 
-pub(crate) fn too_many_dimensions(count: usize) -> Error {
+pub fn too_many_dimensions(count: usize) -> Error {
     let message = format!("number of array dimensions ({count}) exceeds the maximum allowed ({ARRAY_DIMENSIONS_MAX})");
     Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
 }

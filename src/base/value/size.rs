@@ -13,7 +13,8 @@ use crate::{
 
 impl Value {
     /// A row of values. Writing a value as text cannot fail, so one whose text would be too long is refused here.
-    pub(crate) fn record(fields: &[Value]) -> Result<Value> {
+    #[doc(hidden)]
+    pub fn record(fields: &[Value]) -> Result<Value> {
         if fields.iter().any(|field| matches!(field, Value::Record(_) | Value::Array(_))) {
             add_quoting(fields, 1, &mut 0)?;
         }
@@ -21,7 +22,8 @@ impl Value {
     }
 
     /// The bytes that the value holds besides itself. Shared parts count each time, as they are stored and sent each time.
-    pub(crate) fn heap_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn heap_bytes(&self) -> usize {
         let of_all = |values: &[Value]| values.iter().map(|value| size_of::<Value>() + value.heap_bytes()).sum();
         match self {
             Value::Text(text) => text.len(),
@@ -67,7 +69,7 @@ fn add_quoting(values: &[Value], depth: usize, added_bytes: &mut usize) -> Resul
 
 /// Collects the elements of an array, and fails before they take too much memory.
 #[derive(Default)]
-pub(crate) struct ArrayBuilder {
+pub struct ArrayBuilder {
     values: Vec<Value>,
     bytes: usize,
 }

@@ -65,7 +65,7 @@ pub fn violated_key(catalog: &Catalog, user_key: &[u8]) -> Error {
 }
 
 /// The table of a key, and the columns whose values it holds. An expression has a number that no column has.
-pub(crate) fn columns_of_key<'c>(catalog: &'c Catalog, user_key: &[u8]) -> Option<(&'c Table, Vec<ColumnId>)> {
+pub fn columns_of_key<'c>(catalog: &'c Catalog, user_key: &[u8]) -> Option<(&'c Table, Vec<ColumnId>)> {
     let (storage, index, ..) = key::split(user_key)?;
     let table: &Table = catalog.table_of_storage(storage)?;
     let columns = match table.index(index) {

@@ -283,7 +283,7 @@ impl Index {
         !self.include.is_empty() || self.nulls_not_distinct
     }
 
-    pub(crate) fn needs_pipeline(&self) -> bool {
+    pub fn needs_pipeline(&self) -> bool {
         self.is_maintained() && (self.deferral != Deferral::NotDeferrable || self.stored_sql().next().is_some())
     }
 

@@ -37,7 +37,7 @@ pub fn key_values(table: &Table, index: IndexId, mut columns: &[u8]) -> Option<V
 }
 
 /// The database, the schema and the name of an object. `None` for an internal table.
-pub(crate) fn name_path(catalog: &Catalog, oid: u32) -> Option<[&str; 3]> {
+pub fn name_path(catalog: &Catalog, oid: u32) -> Option<[&str; 3]> {
     let (schema, name) = catalog.schema_and_name(oid)?;
     let schema = catalog.schema(schema)?;
     let database = catalog.databases().find(|database| database.id == schema.database)?;
@@ -45,7 +45,7 @@ pub(crate) fn name_path(catalog: &Catalog, oid: u32) -> Option<[&str; 3]> {
 }
 
 /// The same as `database.schema.name`.
-pub(crate) fn qualified_name(catalog: &Catalog, oid: u32) -> Option<String> {
+pub fn qualified_name(catalog: &Catalog, oid: u32) -> Option<String> {
     name_path(catalog, oid).map(|path| path.join("."))
 }
 

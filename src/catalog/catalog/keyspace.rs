@@ -25,7 +25,8 @@ pub enum ReplicationMode {
 impl ReplicationMode {
     /// The hash partitions of a table that declares none; `None` if that follows the cores. A leader-follower table has one, since
     /// only transactions within one tablet commit without their followers.
-    pub(crate) fn default_partitions(self) -> Option<u16> {
+    #[doc(hidden)]
+    pub fn default_partitions(self) -> Option<u16> {
         (self == ReplicationMode::Leader).then_some(1)
     }
 

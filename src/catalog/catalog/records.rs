@@ -241,7 +241,6 @@ fn built_in_table(schema: SchemaId, name: &str) -> Table {
 }
 
 /// The catalog as format 1 had it, for tests of the upgrade.
-#[cfg(test)]
 pub fn without_records(catalog: &Catalog) -> Catalog {
     let mut old = Catalog { records: None, ..catalog.clone() };
     old.remove_table(TABLE);

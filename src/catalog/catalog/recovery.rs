@@ -13,7 +13,7 @@ const SKIPPED_MAX: i128 = 1_000_000_000;
 const SKIPPED_PART: i128 = 16;
 
 /// The catalog with all partitions at rest on the cores of a single node.
-pub(crate) fn on_single_node(old: &Catalog, node: &str, cores: u16) -> Catalog {
+pub fn on_single_node(old: &Catalog, node: &str, cores: u16) -> Catalog {
     let mut new = old.clone();
     let mut tablets: Vec<TabletId> = (0..u32::from(cores.max(1))).map(TabletId).collect();
     for keyspace in old.keyspaces() {
@@ -43,7 +43,7 @@ pub(crate) fn on_single_node(old: &Catalog, node: &str, cores: u16) -> Catalog {
 }
 
 /// A counter beyond the blocks of `old`, the values that are `used` in rows, and a margin for reservations that were lost.
-pub(crate) fn advanced_counter(sequence: &Sequence, old: &Counter, used: impl IntoIterator<Item = i64>) -> Counter {
+pub fn advanced_counter(sequence: &Sequence, old: &Counter, used: impl IntoIterator<Item = i64>) -> Counter {
     let (options, from) = (&sequence.options, old.value.last_value);
     let step = i128::from(options.increment).abs();
     let steps_to = |value: i64| ((rank(options, value) - rank(options, from)) / step).max(0);

@@ -201,7 +201,7 @@ impl Roles {
 
     /// A role by name. While clients need not log in, the administrator also answers to the name that the session came with, and to
     /// `postgres`, which dumps name as the owner.
-    pub(crate) fn resolve(&self, name: &str, session_name: &str) -> Option<&Role> {
+    pub fn resolve(&self, name: &str, session_name: &str) -> Option<&Role> {
         let is_alias = !self.require_authentication() && [session_name, "postgres"].contains(&name);
         self.named(name).or_else(|| self.get(RoleId::ADMINISTRATOR).filter(|_| is_alias))
     }

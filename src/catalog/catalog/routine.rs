@@ -107,7 +107,7 @@ impl ParameterMode {
 
 impl Routine {
     /// The same with a record of what the names of its body mean.
-    pub(crate) fn with_meanings(self, meanings: Meanings) -> Routine {
+    pub fn with_meanings(self, meanings: Meanings) -> Routine {
         let mut uses: Vec<u32> = meanings.uses.iter().map(|used| used.oid).filter(|oid| *oid != self.oid).collect();
         uses.dedup();
         Routine { uses, meanings: Some(meanings), ..self }

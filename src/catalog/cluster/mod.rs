@@ -26,7 +26,7 @@ mod plan;
 mod pool;
 pub mod proto;
 pub mod rebuild;
-pub(crate) mod recovery;
+pub mod recovery;
 mod replace;
 mod resize;
 mod settings;

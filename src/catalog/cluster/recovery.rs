@@ -9,7 +9,7 @@ const TABLET_MARGIN: u32 = 10_000;
 const INCARNATION_MARGIN: u32 = 1 << 16;
 
 /// A cluster of one with the settings of `old`, laid out like a single node that has grown. It has no join tokens.
-pub(crate) fn successor(old: &Topology, node: NodeId, member: Member, id: ClusterId) -> Topology {
+pub fn successor(old: &Topology, node: NodeId, member: Member, id: ClusterId) -> Topology {
     // The first release stored no replication factor.
     let most_replicas = old.tablets.values().map(|tablet| tablet.wanted.len()).max().unwrap_or(1);
     let copies = if old.copies == 0 { most_replicas } else { old.copies };

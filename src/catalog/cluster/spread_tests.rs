@@ -1,7 +1,7 @@
 //! The planner on pools of all kinds, by counts and by measurements.
 
 use super::{failover::Action, *};
-use crate::testing::random::Random;
+use crate::base::generate::Random;
 use std::collections::BTreeSet;
 
 const GIB: u64 = 1 << 30;

@@ -168,7 +168,7 @@ impl Script {
 #[test]
 fn choices() {
     let mut script = Script::default();
-    run_in("src/cluster/testdata", "topology.txt", |command| script.run(command));
+    run_in("src/catalog/cluster/testdata", "topology.txt", |command| script.run(command));
 }
 
 /// Whatever comes and goes: all copies stay on different nodes, nothing goes to who is leaving, and it comes to an end.

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         ids::{IndexId, TableId},
         join::try_join_all,
         key::PREFIX_BYTES,
@@ -101,71 +102,80 @@ impl Export {
     }
 
     /// The same with options.
-    pub async fn begin_with(shard: &Shard, options: ExportOptions) -> Result<(Export, Contents)> {
-        let (kv, router) = (shard.kv(), shard.router());
-        // A new cluster stores its first catalog when that is first asked for.
-        kv.control().refresh_catalog().await?;
-        kv.catch_up().await?;
-        let (snapshot, past) = match options.as_of_micros {
-            Some(micros) => Box::pin(history::open(kv, micros)).await.map(|(past, snapshot)| (snapshot, Some(past)))?,
-            None => {
-                let snapshot = shard.begin_snapshot();
-                kv.control().seal_snapshots().await;
-                (snapshot, None)
+    pub fn begin_with(shard: &Shard, options: ExportOptions) -> Boxed<'_, Result<(Export, Contents)>> {
+        boxed(async move {
+            let (kv, router) = (shard.kv(), shard.router());
+            // A new cluster stores its first catalog when that is first asked for.
+            kv.control().refresh_catalog().await?;
+            kv.catch_up().await?;
+            let (snapshot, past) = match options.as_of_micros {
+                Some(micros) => {
+                    boxed(history::open(kv, micros)).await.map(|(past, snapshot)| (snapshot, Some(past)))?
+                }
+                None => {
+                    let snapshot = shard.begin_snapshot();
+                    kv.control().seal_snapshots().await;
+                    (snapshot, None)
+                }
+            };
+            let timestamp = snapshot.timestamp();
+            let (mut catalog, mut catalog_rows) = read_catalog(kv, timestamp).await?;
+            let mut skipped = match &past {
+                Some(past) => tables_without_history(past, &router.topology(), &options)?,
+                None => BTreeSet::new(),
+            };
+            if options.skips_unavailable {
+                let down = unavailable::tables(router, &catalog, &skipped).await;
+                skipped.extend(down);
+            } else {
+                unavailable::check_none_lost(router, &catalog)?;
             }
-        };
-        let timestamp = snapshot.timestamp();
-        let (mut catalog, mut catalog_rows) = read_catalog(kv, timestamp).await?;
-        let mut skipped = match &past {
-            Some(past) => tables_without_history(past, &router.topology(), &options)?,
-            None => BTreeSet::new(),
-        };
-        if options.skips_unavailable {
-            let down = unavailable::tables(router, &catalog, &skipped).await;
-            skipped.extend(down);
-        } else {
-            unavailable::check_none_lost(router, &catalog)?;
-        }
-        if catalog.has_application_sql() {
-            unavailable::invalidate_references(&mut catalog, &skipped);
-            catalog_rows = prepare_for_restore(shard, &mut catalog, past.is_some().then_some(timestamp)).await?;
-        }
-        let view = if past.is_some() { ReadView::of_past(timestamp) } else { ReadView::at(timestamp) };
-        // From here on this core's catalog is not older than the snapshot's.
-        kv.control().refresh_catalog().await?;
-        let topology = router.topology();
-        let tablets = unavailable::tablets_to_read(&catalog, &skipped).into_iter();
-        let tablets = tablets.filter(|tablet| has_followers(&topology, *tablet));
-        let leaders = tablets.map(|tablet| Box::pin(Replicated::up_to(router, tablet, timestamp)));
-        let leaders = try_join_all(leaders.collect()).await?;
-        let (mut skipped, parts): (Vec<Part>, Vec<Part>) =
-            parts_of(&catalog).into_iter().partition(|part| skipped.contains(&part.table));
-        skipped.retain(|part| part.index == IndexId::PRIMARY);
-        let contents = Contents { timestamp, catalog: catalog_rows, parts: parts.clone(), skipped };
-        let (part, merge, rows, incomplete) = Default::default();
-        let kv = kv.clone();
-        Ok((Export { kv, _snapshot: snapshot, view, catalog, parts, leaders, part, merge, rows, incomplete }, contents))
+            if catalog.has_application_sql() {
+                unavailable::invalidate_references(&mut catalog, &skipped);
+                catalog_rows = prepare_for_restore(shard, &mut catalog, past.is_some().then_some(timestamp)).await?;
+            }
+            let view = if past.is_some() { ReadView::of_past(timestamp) } else { ReadView::at(timestamp) };
+            // From here on this core's catalog is not older than the snapshot's.
+            kv.control().refresh_catalog().await?;
+            let topology = router.topology();
+            let tablets = unavailable::tablets_to_read(&catalog, &skipped).into_iter();
+            let tablets = tablets.filter(|tablet| has_followers(&topology, *tablet));
+            let leaders = tablets.map(|tablet| Box::pin(Replicated::up_to(router, tablet, timestamp)));
+            let leaders = try_join_all(leaders.collect()).await?;
+            let (mut skipped, parts): (Vec<Part>, Vec<Part>) =
+                parts_of(&catalog).into_iter().partition(|part| skipped.contains(&part.table));
+            skipped.retain(|part| part.index == IndexId::PRIMARY);
+            let contents = Contents { timestamp, catalog: catalog_rows, parts: parts.clone(), skipped };
+            let (part, merge, rows, incomplete) = Default::default();
+            let kv = kv.clone();
+            Ok((
+                Export { kv, _snapshot: snapshot, view, catalog, parts, leaders, part, merge, rows, incomplete },
+                contents,
+            ))
+        })
     }
 
     /// The next page, which may be empty. `None` after the last, once the backup is known to be whole.
     ///
     /// A call that fails loses nothing and may be repeated, unless the error is 72000.
-    pub async fn next_page(&mut self) -> Result<Option<ExportPage>> {
-        let Some(part) = self.parts.get(self.part) else { return self.check_leaders().map(|()| None) };
-        let mut merge = match self.merge.take() {
-            Some(merge) => merge,
-            None => {
-                let (table, keyspace) = placed_table(&self.catalog, part.table)
-                    .ok_or_else(|| Error::internal("a table of a backup has no keyspace"))?;
-                Merge::new(table.clone(), part.index, keyspace.clone())
-            }
-        };
-        let filled = self.fill_page(&mut merge).await;
-        self.merge = Some(merge);
-        filled?;
-        let page = ExportPage { part: self.part, rows: std::mem::take(&mut self.rows) };
-        self.part += usize::from(self.merge.take_if(|merge| merge.has_ended()).is_some());
-        Ok(Some(page))
+    pub fn next_page(&mut self) -> Boxed<'_, Result<Option<ExportPage>>> {
+        boxed(async move {
+            let Some(part) = self.parts.get(self.part) else { return self.check_leaders().map(|()| None) };
+            let mut merge = match self.merge.take() {
+                Some(merge) => merge,
+                None => {
+                    let (table, keyspace) = placed_table(&self.catalog, part.table)
+                        .ok_or_else(|| Error::internal("a table of a backup has no keyspace"))?;
+                    Merge::new(table.clone(), part.index, keyspace.clone())
+                }
+            };
+            let filled = self.fill_page(&mut merge).await;
+            self.merge = Some(merge);
+            filled?;
+            let page = ExportPage { part: self.part, rows: std::mem::take(&mut self.rows) };
+            self.part += usize::from(self.merge.take_if(|merge| merge.has_ended()).is_some());
+            Ok(Some(page))
+        })
     }
 
     /// Leaves out the parts of all other tables, before the first page. Pages then count only the remaining parts.

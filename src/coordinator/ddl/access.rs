@@ -1,7 +1,7 @@
 //! Roles, owners and grants, and the audit record of every DDL statement.
 
 use crate::{
-    base::features::Feature,
+    base::{boxed::boxed, features::Feature},
     catalog::{Catalog, Object, Privileges, Verifier},
     coordinator::{execution::Execution, state::audit::AuditKind},
     error::Result,
@@ -27,7 +27,7 @@ pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStat
     let stale = of_dropped_configurations(&catalog, &applied.catalog);
     super::catalog_edit::install(execution, &catalog, applied.catalog, &changed).await?;
     for (table, index) in stale {
-        Box::pin(super::index::rebuild_for_function(execution, table, index)).await?;
+        boxed(super::index::rebuild_for_function(execution, table, index)).await?;
     }
     // Before the notices, which announce the change.
     check_readable_by_all_nodes(execution)?;

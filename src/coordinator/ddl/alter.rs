@@ -10,7 +10,7 @@ use super::{
     like, not_null, quorums, replication, retype,
 };
 use crate::{
-    base::{ids::TableId, sqlstate::SqlState},
+    base::{boxed::boxed, ids::TableId, sqlstate::SqlState},
     catalog::{Object, Table, TableKind, TriggerFiring},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
@@ -37,7 +37,7 @@ pub async fn run_action(execution: &mut Execution<'_>, id: TableId, action: &Alt
     execution.connection.cancel.check()?;
     execution.connection.core.shard.env().yield_if_needed().await;
     // Boxed: it has room for a rewrite and for a validation.
-    Box::pin(dispatch(execution, id, action, rows)).await
+    boxed(dispatch(execution, id, action, rows)).await
 }
 
 async fn dispatch(execution: &mut Execution<'_>, id: TableId, action: &AlterTable, rows: Rows) -> Result<()> {

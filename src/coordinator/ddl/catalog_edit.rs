@@ -2,7 +2,7 @@
 
 use super::conflicts::Nesting;
 use crate::{
-    base::{features::Feature, ids::TableId, types::DataType, value::Value},
+    base::{boxed::boxed, features::Feature, ids::TableId, types::DataType, value::Value},
     catalog::{Catalog, Table},
     coordinator::{
         dml::check_no_pending_events,
@@ -30,7 +30,7 @@ pub(super) type Parameters<'p> = (&'p [DataType], &'p [Value]);
 /// refused waits for nothing.
 pub async fn edit_catalog<T>(execution: &mut Execution<'_>, work: impl Fn(&mut Editor<'_>) -> Result<T>) -> Result<T> {
     // Boxed: a statement that is nested in the edit may be one itself.
-    Box::pin(edit_and_fill(execution, work, (&[], &[]), Nesting::Inner)).await.map(|(value, _)| value)
+    boxed(edit_and_fill(execution, work, (&[], &[]), Nesting::Inner)).await.map(|(value, _)| value)
 }
 
 /// Runs a statement, and gives its command tag.
@@ -44,7 +44,7 @@ pub(super) async fn run_edit(
         edit.parameters = parameters.0.iter().copied().map(Some).collect();
         statement.apply(edit)
     };
-    let ((), rows) = Box::pin(edit_and_fill(execution, work, parameters, nesting)).await?;
+    let ((), rows) = boxed(edit_and_fill(execution, work, parameters, nesting)).await?;
     Ok(rows.map_or_else(|| statement.tag().to_owned(), |rows| format!("SELECT {rows}")))
 }
 
@@ -81,7 +81,7 @@ async fn edit_and_fill<T>(
         }
         effects.outside_block.map_or(Ok(()), |name| super::concurrent::check_alone(execution, name))?;
         if let Some(database) = effects.ends_sessions_of {
-            Box::pin(super::schema::end_sessions(execution, database)).await?;
+            boxed(super::schema::end_sessions(execution, database)).await?;
         }
         if effects.needs_temporary_schema || effects.creates_temporary {
             execution.connection.check_unrestricted("create temporary objects")?;
@@ -210,7 +210,7 @@ pub(super) async fn install(
     }
     *execution.connection.catalog_mut()? = after;
     for old in keyless {
-        Box::pin(super::fill::follow_lost_key(execution, old)).await?;
+        boxed(super::fill::follow_lost_key(execution, old)).await?;
     }
     Ok(())
 }
@@ -220,22 +220,22 @@ async fn finish(execution: &mut Execution<'_>, effects: Effects, parameters: Par
         // The tables are locked, so a new snapshot has all their rows. The transaction's own may lack some.
         let open = execution.connection.open_transaction();
         let (own, made) = (open.kv.replace_snapshot(Default::default()), open.made.clone());
-        let checked = Box::pin(run_checks(execution, effects.checks)).await;
+        let checked = boxed(run_checks(execution, effects.checks)).await;
         let open = execution.connection.open_transaction();
         open.kv.replace_snapshot(own);
         open.made = made;
         checked?;
     }
     for (table, index) in effects.stale_indexes {
-        Box::pin(super::index::rebuild_for_function(execution, table, index)).await?;
+        boxed(super::index::rebuild_for_function(execution, table, index)).await?;
     }
     effects.notices.into_iter().for_each(|notice| execution.connection.notice(notice));
     effects.warnings.into_iter().for_each(|warning| execution.connection.warning(warning));
     if let Some(script) = &effects.script {
-        Box::pin(super::schema::run_script(execution, script)).await?;
+        boxed(super::schema::run_script(execution, script)).await?;
     }
     match effects.fill {
-        Some(fill) => Box::pin(super::from_query::run(execution, fill, parameters)).await,
+        Some(fill) => boxed(super::from_query::run(execution, fill, parameters)).await,
         None => Ok(None),
     }
 }

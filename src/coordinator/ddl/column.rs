@@ -9,6 +9,7 @@ use super::{
 use crate::{
     base::{
         batch::value_bytes,
+        boxed::boxed,
         ids::{ColumnId, TableId},
         limits::{MISSING_VALUE_BYTES_MAX, TABLE_COLUMNS_MAX},
         sqlstate::SqlState,
@@ -213,7 +214,7 @@ pub async fn change(
             return Err(misuse(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, table, name, "is not a generated column"));
         }
         ColumnChange::SetExpression(text) => {
-            return Box::pin(super::retype::set_expression(execution, table, position, text)).await;
+            return boxed(super::retype::set_expression(execution, table, position, text)).await;
         }
         ColumnChange::Options { set, reset } => change_parameters(&mut column.options, set, reset),
         ColumnChange::Statistics(target) => column.statistics = *target,

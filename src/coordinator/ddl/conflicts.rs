@@ -5,7 +5,7 @@
 //! A statement within another DDL statement is a part of that one.
 
 use crate::{
-    base::value::Value,
+    base::{boxed::boxed, value::Value},
     coordinator::{
         execution::{Execution, pinned, plan::CachedPlan},
         state::{checkpoint::Checkpoint, connection::Connection},
@@ -36,13 +36,13 @@ impl Nesting {
 /// Carries out a DDL statement with the values of its parameters; gives the command tag.
 pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<String> {
     let tag = match execution.connection.catalog_change().is_some_and(|change| change.pinned().is_some()) {
-        true => Box::pin(super::attempt(execution, plan, values, Nesting::Inner)).await?,
+        true => boxed(super::attempt(execution, plan, values, Nesting::Inner)).await?,
         false => run_outermost(execution, plan, values).await?,
     };
     if execution.state.depth > 0 {
-        Box::pin(execution.connection.renew_unused_snapshot()).await?;
+        boxed(execution.connection.renew_unused_snapshot()).await?;
         // Any other snapshot follows the table locks only after the client's statement.
-        Box::pin(execution.connection.check_own_indexes()).await?;
+        boxed(execution.connection.check_own_indexes()).await?;
     }
     Ok(tag)
 }
@@ -51,7 +51,7 @@ async fn run_outermost(execution: &mut Execution<'_>, plan: &CachedPlan, values:
     let transaction = execution.connection.open_transaction().kv.id();
     let (start, notices) = (Checkpoint::of(execution.connection), execution.connection.notices.mark());
     for _ in 0..ATTEMPTS_MAX {
-        let outcome = Box::pin(super::attempt(execution, plan, values, Nesting::Outermost)).await;
+        let outcome = boxed(super::attempt(execution, plan, values, Nesting::Outermost)).await;
         let connection = &mut *execution.connection;
         let (cancel, timeout) = (connection.cancel.clone(), connection.settings.limits().lock);
         // With CONCURRENTLY it has committed.

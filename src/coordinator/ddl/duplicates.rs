@@ -2,7 +2,7 @@
 
 use super::fill::{ROWS_AT_ONCE, RowMaker, could_not_create, keys_of, scan_table, with_only_index};
 use crate::{
-    base::{ids::IndexId, value::Value},
+    base::{boxed::boxed, ids::IndexId, value::Value},
     catalog::{Table, show_value},
     coordinator::execution::{Execution, write::layout},
     error::{Error, Result},
@@ -40,7 +40,7 @@ fn is_of_row(error: &Error) -> bool {
 /// The error of a failed index build. Its hint names the rows that have caused it.
 pub async fn explain(execution: &mut Execution<'_>, table: &Arc<Table>, index: IndexId, error: Error) -> Error {
     if is_of_row(&error) {
-        let Ok(Some(row)) = Box::pin(failing_row(execution, table, index, &error)).await else { return error };
+        let Ok(Some(row)) = boxed(failing_row(execution, table, index, &error)).await else { return error };
         let advice = error.hint().unwrap_or("Change or delete it.").to_owned();
         return error.with_hint(format!("The index entry of the row {row} cannot be made. {advice}"));
     }
@@ -48,7 +48,7 @@ pub async fn explain(execution: &mut Execution<'_>, table: &Arc<Table>, index: I
     let error = could_not_create(error);
     let Some(key) = key else { return error };
     // The duplicate is the error to report, even if its rows cannot be read now.
-    let mut rows = Box::pin(rows_with_entry(execution, table, index, &key)).await.unwrap_or_default();
+    let mut rows = boxed(rows_with_entry(execution, table, index, &key)).await.unwrap_or_default();
     if rows.len() < 2 {
         return error;
     }

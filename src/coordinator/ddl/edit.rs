@@ -2,6 +2,7 @@
 
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{StorageId, TableId},
         limits::IDENTIFIER_BYTES_MAX,
@@ -27,7 +28,7 @@ pub fn current_table(execution: &Execution<'_>, id: TableId) -> Result<Arc<Table
 /// A storage for a table, which is never used again if the transaction rolls back.
 pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Result<StorageId> {
     match table.is_temporary() {
-        true => Box::pin(super::temporary::new_storage(execution.connection)).await,
+        true => boxed(super::temporary::new_storage(execution.connection)).await,
         false => {
             let storage = execution.connection.catalog_mut()?.next_storage();
             execution.connection.catalog_change().map_or(Ok(()), |change| change.check()).map(|()| storage)

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, TableId},
         sqlstate::SqlState,
     },
@@ -72,7 +73,7 @@ async fn refresh(execution: &mut Execution<'_>, id: TableId, concurrently: bool)
     let owner = execution.connection.catalog().owner(Object::Table(id));
     let restriction = Restriction::enter(execution.connection, owner);
     let rows = match concurrently && has_current_rows(execution, id) {
-        true => Box::pin(replace_rows_in_place(execution, id)).await.map(|()| None),
+        true => boxed(replace_rows_in_place(execution, id)).await.map(|()| None),
         false => replace_rows(execution, id).await,
     };
     restriction.leave(execution.connection);

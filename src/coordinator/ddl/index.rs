@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{ColumnId, IndexId, TableId},
         sqlstate::SqlState,
@@ -55,7 +56,7 @@ pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex) -
         execution.connection.notice(notice);
     }
     if create.concurrently && concurrent::is_possible(execution, &table, &index) {
-        return Box::pin(concurrent::create(execution, table.id, index)).await;
+        return boxed(concurrent::create(execution, table.id, index)).await;
     }
     add_index(execution, table.id, index, Rows::Some).await.map(drop)
 }
@@ -283,8 +284,8 @@ pub async fn reindex(execution: &mut Execution<'_>, reindex: &Reindex) -> Result
                 execution.connection.warning(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             } else if reindex.concurrently && concurrent::is_possible(execution, &table, index) {
                 match index.awaits_entries() {
-                    true => Box::pin(concurrent::fill_in_place(execution, id, index.oid)).await?,
-                    false => Box::pin(concurrent::rebuild(execution, id, index.oid)).await?,
+                    true => boxed(concurrent::fill_in_place(execution, id, index.oid)).await?,
+                    false => boxed(concurrent::rebuild(execution, id, index.oid)).await?,
                 }
             } else {
                 concurrent::lock(execution, id, concurrent::Step::Rebuild).await?;

@@ -2,6 +2,7 @@
 
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::TableId,
         lock_mode::{LockMode, LockWait},
@@ -49,7 +50,7 @@ fn mode_of(action: &AlterTable) -> LockMode {
 pub async fn lock_in(execution: &mut Execution<'_>, table: TableId, mode: LockMode) -> Result<()> {
     let has_modes = execution.connection.core.shard.router().is_enabled(Feature::ObjectLocks);
     let mode = if has_modes { mode } else { LockMode::AccessExclusive };
-    Box::pin(execution.connection.lock_table_in(table, mode, LockWait::Wait)).await
+    boxed(execution.connection.lock_table_in(table, mode, LockWait::Wait)).await
 }
 
 /// Takes SHARE UPDATE EXCLUSIVE, and keeps writers out from a moment at which no long transaction has written to the table.
@@ -61,7 +62,7 @@ pub async fn lock_yielding(execution: &mut Execution<'_>, table: TableId, spares
     }
     let (cancel, timeout) = (connection.cancel.clone(), connection.settings.limits().lock);
     let fencing = Fencing { spares_key_share, yields: true, ..Fencing::default() };
-    Box::pin(connection.open_transaction().kv.fence_table(table, fencing, timeout, cancel.requested())).await
+    boxed(connection.open_transaction().kv.fence_table(table, fencing, timeout, cancel.requested())).await
 }
 
 /// The existing tables that a statement changes.

@@ -35,7 +35,7 @@ mod table;
 pub(crate) mod temporary;
 
 use crate::{
-    base::{features::Feature, sqlstate::SqlState, value::Value},
+    base::{boxed::boxed, features::Feature, sqlstate::SqlState, value::Value},
     catalog::{Catalog, ObjectKind, defaults},
     coordinator::execution::{Execution, plan::CachedPlan, tables_in_use},
     error::{Error, Result},
@@ -105,9 +105,9 @@ async fn attempt(
         temporary::follow_others(execution, &before)?;
     }
     if matches!(tag_of(define), "ALTER SEQUENCE" | "ALTER TABLE" | "TRUNCATE TABLE") {
-        Box::pin(super::execution::sequence_changes::lock_altered(execution.connection, &before)).await?;
+        boxed(super::execution::sequence_changes::lock_altered(execution.connection, &before)).await?;
     }
-    Box::pin(older_definitions::keep_meanings(execution, &before)).await?;
+    boxed(older_definitions::keep_meanings(execution, &before)).await?;
     tables_in_use::check_unchanged(execution, &before, &tag)?;
     temporary::check_no_permanent_users(execution)?;
     access::check_readable_by_all_nodes(execution)?;
@@ -116,7 +116,7 @@ async fn attempt(
     if let Define::AlterTable { table, actions } = define
         && matches!(actions[..], [AlterTable::SetReplication { .. }])
     {
-        Box::pin(replication::finish(execution, *table)).await?;
+        boxed(replication::finish(execution, *table)).await?;
     }
     Ok(tag)
 }

@@ -3,6 +3,7 @@
 use super::edit::skipping;
 use crate::{
     base::{
+        boxed::boxed,
         ids::{DatabaseId, RoleId, SchemaId},
         sqlstate::SqlState,
     },
@@ -82,7 +83,7 @@ pub fn create_schema(execution: &mut Execution<'_>, name: &str, if_not_exists: b
 /// The client has written it, so its names need privileges that those of [`nested::run_sql`] do not.
 async fn run_element(execution: &mut Execution<'_>, text: &str) -> Result<()> {
     let parsed = nested::parse(execution, text).await?;
-    let plan = Box::pin(CachedPlan::with_types(execution.connection, parsed, &[])).await?;
+    let plan = boxed(CachedPlan::with_types(execution.connection, parsed, &[])).await?;
     nested::run(execution, &plan, Vec::new()).await.map(drop)
 }
 

@@ -8,7 +8,7 @@ use super::{
     keyspace, quorums, sequence,
 };
 use crate::{
-    base::{ids::TableId, limits, sqlstate::SqlState},
+    base::{boxed::boxed, ids::TableId, limits, sqlstate::SqlState},
     catalog::{SQL_KEYSPACE, Table},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
@@ -133,7 +133,7 @@ pub async fn truncate(
         }
     }
     for &id in tables {
-        Box::pin(dml::fire_truncate_triggers(execution, id, true)).await?;
+        boxed(dml::fire_truncate_triggers(execution, id, true)).await?;
     }
     for &id in tables {
         let storage = new_storage(execution, id).await?;
@@ -143,7 +143,7 @@ pub async fn truncate(
         }
     }
     for &id in tables {
-        Box::pin(dml::fire_truncate_triggers(execution, id, false)).await?;
+        boxed(dml::fire_truncate_triggers(execution, id, false)).await?;
     }
     Ok(())
 }

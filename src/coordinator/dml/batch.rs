@@ -14,7 +14,7 @@
 
 use super::one_row::writes_of;
 use crate::{
-    base::{features::Feature, ids::TabletId, join::join_all, value::Value},
+    base::{boxed::boxed, features::Feature, ids::TabletId, join::join_all, value::Value},
     catalog::Table,
     coordinator::{
         execution::{
@@ -129,7 +129,7 @@ pub async fn run_batch<'a>(
         return Ok(declined);
     }
     if members.reads_snapshot && reads_latest(execution) {
-        match Box::pin(catch_up_late(execution, first, values)).await {
+        match boxed(catch_up_late(execution, first, values)).await {
             Err(error) if error.is_stale_catalog() => return Ok(declined),
             caught_up => caught_up?,
         }
@@ -152,7 +152,7 @@ pub async fn run_batch<'a>(
     let has_effect = |it: &Member<'_>| it.locks() && (it.result.is_some() || !settled.contains(&it.tablet));
     let tablets = BTreeSet::from_iter(members.list.drain(done..).filter(has_effect).map(|member| member.tablet));
     if !tablets.is_empty() && !core.shard.transactions().is_broken(Broken::KeepsBatchAfterConflict) {
-        Box::pin(undo(execution, first + done as u32, tablets)).await?;
+        boxed(undo(execution, first + done as u32, tablets)).await?;
     }
     Ok(BatchOutcome { results: members.keep(execution), planned: declined.planned })
 }

@@ -5,7 +5,7 @@
 
 use super::one_row::commits_alone;
 use crate::{
-    base::{features::Feature, ids::TabletId, write::Write},
+    base::{boxed::boxed, features::Feature, ids::TabletId, write::Write},
     catalog::Table,
     coordinator::execution::{
         Execution,
@@ -123,7 +123,7 @@ impl Run<'_> {
             Applied::GaveUp => {}
         }
         if !remote.is_empty() {
-            Box::pin(write_entries(execution, &self.program.change.table, remote)).await?;
+            boxed(write_entries(execution, &self.program.change.table, remote)).await?;
         }
         Ok(applied)
     }

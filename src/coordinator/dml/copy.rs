@@ -15,6 +15,7 @@ use crate::{
     base::{
         batch::Batch,
         binary,
+        boxed::boxed,
         sqlstate::SqlState,
         text::{self, Style},
         types::{DataType, TypeKind},
@@ -147,7 +148,7 @@ pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<
     };
     match (&copy.source, copy.from) {
         (CopySource::Table { table, columns }, true) => {
-            Box::pin(start_copy_in(execution, table, columns, copy, context)).await
+            boxed(start_copy_in(execution, table, columns, copy, context)).await
         }
         (CopySource::Table { table, columns }, false) => {
             let (node, order) = table_scan(table, columns);
@@ -270,8 +271,8 @@ pub async fn finish_copy(execution: &mut Execution<'_>, mut copy: Box<CopyIn>) -
     let taken = match copy_rows(execution, copy, writer.as_deref_mut(), true).await {
         Ok(mut copy) => {
             let ended = match (copy.inserter.take(), &mut writer) {
-                (Some(inserter), _) => Box::pin(inserter.finish(execution)).await,
-                (None, Some(writer)) => Box::pin(writer.finish(execution)).await,
+                (Some(inserter), _) => boxed(inserter.finish(execution)).await,
+                (None, Some(writer)) => boxed(writer.finish(execution)).await,
                 (None, None) => end_load(execution, &mut copy.loader).await,
             };
             copy.skipped.take_notices().into_iter().for_each(|notice| execution.connection.notice(notice));
@@ -322,10 +323,10 @@ async fn copy_rows(
         let sent = match (&mut writer, &mut copy.inserter) {
             (Some(writer), inserter) if has_more || last => {
                 let rows = copy.parsed.replace(ParsedRows::default()).unwrap_or_default();
-                Box::pin(writer.write(execution, rows, inserter.as_mut())).await.map(|rows| copy.rows += rows)
+                boxed(writer.write(execution, rows, inserter.as_mut())).await.map(|rows| copy.rows += rows)
             }
             _ if !has_more => Ok(()),
-            (_, Some(inserter)) => Box::pin(inserter.decide(execution, None)).await,
+            (_, Some(inserter)) => boxed(inserter.decide(execution, None)).await,
             (_, None) => send_packs(execution, &mut copy.loader).await,
         };
         sent.map_err(|error| copy.after_failure(error))?;

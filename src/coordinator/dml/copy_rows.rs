@@ -13,7 +13,7 @@ use super::{
     },
 };
 use crate::{
-    base::value::Value,
+    base::{boxed::boxed, value::Value},
     catalog::trigger::TriggerEvent,
     coordinator::execution::Execution,
     error::{Error, Result},
@@ -106,7 +106,7 @@ impl RowWriter {
                 continue;
             }
             let values =
-                Box::pin(evaluate(execution, default, input_of(default, &places, |_, _| Value::Null), &self.context))
+                boxed(evaluate(execution, default, input_of(default, &places, |_, _| Value::Null), &self.context))
                     .await?;
             places
                 .iter()
@@ -120,7 +120,7 @@ impl RowWriter {
         }
         let mut count = 0;
         for row in rows {
-            count += Box::pin(self.write_together(execution, vec![row], inserter.as_deref_mut())).await?;
+            count += boxed(self.write_together(execution, vec![row], inserter.as_deref_mut())).await?;
         }
         Ok(count)
     }

@@ -31,7 +31,7 @@ use self::{
     modify::{run_delete, run_update},
 };
 use crate::{
-    base::sqlstate::SqlState,
+    base::{boxed::boxed, sqlstate::SqlState},
     catalog::Table,
     coordinator::execution::{
         Execution,
@@ -65,24 +65,24 @@ pub async fn run_statement(
     }
     if reads_latest(execution) && !matches!(statement.body, Body::Insert(_)) {
         // Only a program can change the latest row without a current snapshot.
-        Box::pin(before_nested_reads(execution)).await?;
+        boxed(before_nested_reads(execution)).await?;
     }
     // Boxed: it is much larger than a program.
-    Box::pin(run_change(execution, &statement.body, context)).await
+    boxed(run_change(execution, &statement.body, context)).await
 }
 
 /// The same by the plan.
 pub async fn run_change(execution: &mut Execution<'_>, body: &Body, context: &Arc<Context>) -> Result<(u64, Kept)> {
     let (table, changed) = match body {
         Body::Insert(insert) if insert.table.is_multi() => {
-            (&insert.table, Box::pin(multi::run_insert(execution, insert, context)).await)
+            (&insert.table, boxed(multi::run_insert(execution, insert, context)).await)
         }
-        Body::ChangeFound(change) => (&change.table, Box::pin(multi::run_modify(execution, change, context)).await),
-        Body::Insert(insert) => (&insert.table, Box::pin(run_insert(execution, insert, context)).await),
+        Body::ChangeFound(change) => (&change.table, boxed(multi::run_modify(execution, change, context)).await),
+        Body::Insert(insert) => (&insert.table, boxed(run_insert(execution, insert, context)).await),
         Body::Update(update) => (&update.table, run_update(execution, update, context).await),
         Body::Delete(delete) => (&delete.table, run_delete(execution, delete, context).await),
         // Boxed: it is much larger than the rest.
-        Body::Write(plan) => return Box::pin(pipeline::statement::run_write(execution, plan, context)).await,
+        Body::Write(plan) => return boxed(pipeline::statement::run_write(execution, plan, context)).await,
         _ => return Err(Error::internal("not a change")),
     };
     changed.map_err(|error| with_schema(execution, table, error))

@@ -7,7 +7,7 @@
 
 use super::lock_order::{lock_first_rows, spread_scan};
 use crate::{
-    base::{ids::TabletId, join::try_join_all, lock_mode::RowLockMode},
+    base::{boxed::boxed, ids::TabletId, join::try_join_all, lock_mode::RowLockMode},
     catalog::Table,
     coordinator::execution::{
         Execution,
@@ -50,7 +50,7 @@ async fn change_rows(
 ) -> Result<(u64, Kept)> {
     if let Some(scan) = spread_scan(input) {
         let without_waits = run_fragments(execution, table, input, (&kind, returning), Some(Duration::ZERO), context);
-        match Box::pin(without_waits).await {
+        match boxed(without_waits).await {
             Err(error) if is_conflict(&error) => {}
             changed => return changed,
         }
@@ -58,7 +58,7 @@ async fn change_rows(
             watch.measured = Default::default();
         }
         let mode = if matches!(kind(), ModifyKind::Delete) { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
-        Box::pin(lock_first_rows(execution, table, (input, scan), mode, context)).await?;
+        boxed(lock_first_rows(execution, table, (input, scan), mode, context)).await?;
     }
     let patience = execution.connection.lock_timeout();
     run_fragments(execution, table, input, (&kind, returning), patience, context).await

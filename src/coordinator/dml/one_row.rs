@@ -7,7 +7,9 @@ use super::{
     run_change, with_schema,
 };
 use crate::{
-    base::{batch::Batch, features::Feature, ids::TabletId, sqlstate::SqlState, value::Value, write::Write},
+    base::{
+        batch::Batch, boxed::boxed, features::Feature, ids::TabletId, sqlstate::SqlState, value::Value, write::Write,
+    },
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution, StatementState,
@@ -53,11 +55,11 @@ pub async fn insert_row(
     let row = new_row(execution, program, context).await?;
     let parents = parents_of(execution, program, &row, &context.session.catalog);
     let (Some(returned), Some(parents)) = (program.results(&row, context), parents) else {
-        return Box::pin(insert_by_plan(execution, (statement, table), row, context)).await;
+        return boxed(insert_by_plan(execution, (statement, table), row, context)).await;
     };
     let (tablet, writes) = counted_writes(execution, &context.session.catalog, table, &row)?;
     if !parents.is_empty() {
-        Box::pin(insert_child(execution, (table, &row), (tablet, writes), parents)).await?;
+        boxed(insert_child(execution, (table, &row), (tablet, writes), parents)).await?;
         return Ok(changed_one(statement, returned));
     }
     let may_commit =
@@ -71,7 +73,7 @@ pub async fn insert_row(
         _ => Ok(Some(writes)),
     };
     if let Some(writes) = unsent.map_err(|error| execution.connection.named(error))? {
-        Box::pin(deliver(execution, table, writes)).await?;
+        boxed(deliver(execution, table, writes)).await?;
     }
     Ok(changed_one(statement, returned))
 }
@@ -79,7 +81,7 @@ pub async fn insert_row(
 async fn new_row(execution: &mut Execution<'_>, program: &InsertProgram, context: &Context) -> Result<Vec<Value>> {
     match program.plain_row(context) {
         Some(row) => Ok(row),
-        None => Box::pin(execution.evaluate(|| program.values.iter().map(|it| constant(it, context)).collect())).await,
+        None => boxed(execution.evaluate(|| program.values.iter().map(|it| constant(it, context)).collect())).await,
     }
 }
 
@@ -111,7 +113,7 @@ pub async fn writes_to_hold(
             (execution.connection.made_by_now(), execution.connection.committed_catalog_version());
         let mut state = Box::new(StatementState { made, planned_with, ..deeper(execution)? });
         let mut inner = Execution { connection: execution.connection, state: &mut state };
-        return Box::pin(insert_by_plan(&mut inner, (statement, table), row, context)).await.map(|_| None);
+        return boxed(insert_by_plan(&mut inner, (statement, table), row, context)).await.map(|_| None);
     }
     counted_writes(execution, &context.session.catalog, table, &row).map(|(_, writes)| Some(writes))
 }
@@ -183,7 +185,7 @@ async fn buffer(
     let expected = Expected::Nothing;
     if open.has_savepoint() && execution.connection.core.shard.router().is_enabled(Feature::RowPrograms) {
         let call = TryWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected };
-        return Box::pin(try_writes(execution, tablet, call)).await;
+        return boxed(try_writes(execution, tablet, call)).await;
     }
     let call = BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected };
     let buffered = {

@@ -4,6 +4,7 @@
 use super::{Reference, by_key::can_commit, pipeline::is_replica};
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::TabletId,
         lock_mode::{LockWait, RowLockMode},
@@ -76,7 +77,7 @@ pub async fn insert_child(
             (Err(error), _) => return Err(outcome_unknown(error)),
         }
     }
-    Box::pin(write_and_lock(execution, (table, row), writes, parents)).await
+    boxed(write_and_lock(execution, (table, row), writes, parents)).await
 }
 
 async fn write_and_lock(

@@ -2,7 +2,7 @@
 
 use super::inner_plan::Parent;
 use crate::{
-    base::{batch::Batch, row, types::DataType, value::Value},
+    base::{batch::Batch, boxed::boxed, row, types::DataType, value::Value},
     coordinator::state::shared::Core,
     error::{Error, Result},
     sql::{
@@ -57,7 +57,7 @@ impl Asked<'_> {
         if distinct.len() < batched.rows_min {
             return Ok(Values::new());
         }
-        let mut found = match Box::pin(self.run(batched, distinct, parent, core)).await {
+        let mut found = match boxed(self.run(batched, distinct, parent, core)).await {
             Ok(Some(found)) => found,
             Err(error) if !may_be_spurious(&error) => return Err(error),
             Ok(None) | Err(_) => return Ok(Values::new()),
@@ -99,7 +99,7 @@ impl Asked<'_> {
             }
         }
         if parent.clock.is_some() {
-            let measured = Box::pin(query.measurements(self.measured)).await;
+            let measured = boxed(query.measurements(self.measured)).await;
             self.measured.entry(Batched::measured_as(self.number)).or_default().add(measured);
         }
         Ok(Some(found))

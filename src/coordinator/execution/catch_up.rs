@@ -15,7 +15,7 @@ use super::{
     read::reads_raft_only,
 };
 use crate::{
-    base::{fiber, ids::TabletId, sqlstate::SqlState, time::Timestamp, value::Value},
+    base::{boxed::boxed, fiber, ids::TabletId, sqlstate::SqlState, time::Timestamp, value::Value},
     catalog::{Catalog, ReplicationMode},
     control::OVERDUE,
     coordinator::state::connection::Connection,
@@ -67,13 +67,13 @@ pub async fn current_plan(
         if execution.state.planned_with == execution.connection.committed_catalog_version()
             || has_caught_up()
                 && execution.connection.has_same_tables(&statement)
-                && Box::pin(execution.connection.authorize(&statement)).await.is_ok()
+                && boxed(execution.connection.authorize(&statement)).await.is_ok()
         {
             super::followers::admit(execution, &statement).await?;
             return Ok(statement);
         }
         // The clock must follow the new catalog, or the snapshot could miss rows that came with a new table.
-        statement = Box::pin(visible_plan(execution, plan)).await?;
+        statement = boxed(visible_plan(execution, plan)).await?;
     }
     Err(catalog_keeps_changing())
 }
@@ -101,7 +101,7 @@ pub fn unchanged_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> Optio
 async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
     execution.state.closed = None;
     if let Some(staleness) = execution.connection.settings.consistency().max_staleness
-        && Box::pin(super::followers::use_closed(execution, statement, staleness)).await?
+        && boxed(super::followers::use_closed(execution, statement, staleness)).await?
     {
         (execution.state.has_old_clock, execution.connection.lags) = (false, false);
         return Ok(());
@@ -114,7 +114,7 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
     if execution.connection.kv().is_some_and(|open| open.snapshot().is_some()) {
         return cancel.race(Box::pin(catch_up_again(execution, statement, values))).await;
     }
-    Box::pin(advance_clock(execution, statement, values)).await
+    boxed(advance_clock(execution, statement, values)).await
 }
 
 /// Whether a statement must ask other nodes for the time. If not, this records how current its clock is.
@@ -186,7 +186,7 @@ async fn advance_clock(execution: &mut Execution<'_>, statement: &Statement, val
         if matches!(reach, Reach::Anything) {
             core.shard.control().without_epoch_for(LONG_OVERDUE).await;
         }
-        match Box::pin(ask_tablets(execution.connection, &reach)).await {
+        match boxed(ask_tablets(execution.connection, &reach)).await {
             Ok(()) => Ok(!matches!(reach, Reach::Anything)),
             // The system tablet may be back sooner.
             Err(_) => future::pending().await,
@@ -355,13 +355,13 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
             execution.connection.catalog_change().map_or(Ok(()), |change| change.check())?;
         }
         note_plan(execution, &statement);
-        if statement.multi_use != MultiUse::None && Box::pin(super::multi::admit(execution, &statement)).await? {
+        if statement.multi_use != MultiUse::None && boxed(super::multi::admit(execution, &statement)).await? {
             continue;
         }
         let Some(name) = too_new(execution.connection, &statement) else { return Ok(statement) };
         let mark = execution.connection.mark();
         // Boxed: every statement would have to have room for it.
-        if !Box::pin(execution.connection.refresh_snapshot(mark)).await? {
+        if !boxed(execution.connection.refresh_snapshot(mark)).await? {
             let message =
                 format!("relation \"{name}\" was created, emptied or altered after the transaction's snapshot");
             let error = Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.");

@@ -3,7 +3,7 @@
 
 use super::{Execution, nested::locks_rows, read::is_read};
 use crate::{
-    base::{fiber, ids::TabletId, session::SessionToken},
+    base::{boxed::boxed, fiber, ids::TabletId, session::SessionToken},
     catalog::{Catalog, Keyspace, ReplicationMode, TableKind},
     error::Result,
     kv::{
@@ -101,7 +101,7 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
             _ => false,
         };
     for keyspace in keyspaces {
-        Box::pin(followers::check_epochs(kv, keyspace, connection.settings.token())).await?;
+        boxed(followers::check_epochs(kv, keyspace, connection.settings.token())).await?;
         if !reads_followers {
             followers::note_leader_use(keyspace, connection.settings.token());
         }

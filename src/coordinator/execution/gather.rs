@@ -23,6 +23,7 @@ use super::{
 use crate::{
     base::{
         batch::Batch,
+        boxed::boxed,
         ids::TabletId,
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
     },
@@ -281,7 +282,7 @@ impl Query {
         self.is_admitted = false;
         if !std::mem::replace(&mut self.started, true) && !self.executor.may_change_settings() {
             match self.is_watched() {
-                true => Box::pin(self.start_timed(core)).await?,
+                true => boxed(self.start_timed(core)).await?,
                 false => self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?,
             }
         }
@@ -305,14 +306,14 @@ impl Query {
                     let began = self.executor.is_watched().then(|| core.shard.env().now());
                     self.start(source..source + 1, core).await?;
                     if let Feed::Row(row) = &self.feeds[source] {
-                        let batches = Box::pin(row.run(core, &self.access, &self.context)).await?;
+                        let batches = boxed(row.run(core, &self.access, &self.context)).await?;
                         self.feeds[source] = Feed::Ready(batches);
                     }
                     let batch = match &mut self.feeds[source] {
                         Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) | Feed::Rounds(_) => {
                             self.ask(source, core).await?
                         }
-                        Feed::View(scan) => Box::pin(scan.next(core)).await?,
+                        Feed::View(scan) => boxed(scan.next(core)).await?,
                         _ => self.next_of_exchange(source, core).await?,
                     };
                     if let Some(began) = began {
@@ -335,7 +336,7 @@ impl Query {
             let Source::Gather(gather) = &self.executor.sources()[source] else { return Err(error) };
             let (gather, mut searches) = (Gather::clone(gather), std::mem::take(&mut self.searches));
             let (starter, feeds, _) = self.exchanges(core);
-            Box::pin(reroute(&starter, (&gather, &mut feeds[source]), &mut searches, error)).await?;
+            boxed(reroute(&starter, (&gather, &mut feeds[source]), &mut searches, error)).await?;
             self.searches = searches;
             self.start(source..source + 1, core).await?;
         }
@@ -357,7 +358,7 @@ impl Query {
             recorder: self.recorder.clone(),
         });
         match (&mut self.feeds[source], self.executor.asked(source)) {
-            (Feed::Staged(staged), _) => Box::pin(staged.next(&parent, core)).await,
+            (Feed::Staged(staged), _) => boxed(staged.next(&parent, core)).await,
             (Feed::Rounds(rounds), _) => rounds.next(&parent, core).await,
             (Feed::Past(past), _) => past.next(&parent, core).await,
             (Feed::Inner(inner), asked) => {
@@ -375,7 +376,7 @@ impl Query {
 
     /// Adds what it has read of multi-leader tables to the session's token. It does so itself after its last rows.
     pub async fn note_seen(&self, core: &Core) -> Result<()> {
-        if self.scanned.is_empty() { Ok(()) } else { Box::pin(self.scanned.note_seen(&core.shard, &self.access)).await }
+        if self.scanned.is_empty() { Ok(()) } else { boxed(self.scanned.note_seen(&core.shard, &self.access)).await }
     }
 
     /// To be called before a batch goes to a client, which may take any time over it: 53200 if too many results wait.
@@ -405,7 +406,7 @@ impl Query {
                     continue;
                 }
                 Feed::Staged(staged) => {
-                    *measured = Box::pin(staged.measurements(subplans)).await;
+                    *measured = boxed(staged.measurements(subplans)).await;
                     continue;
                 }
                 Feed::Inner(inner) => {
@@ -557,7 +558,7 @@ impl Feed {
                     *stream = None;
                 }
                 let Some(target) = later.next() else { return Ok(None) };
-                *stream = Box::pin(starter.start_all(plan, vec![target])).await?.pop();
+                *stream = boxed(starter.start_all(plan, vec![target])).await?.pop();
             },
             Feed::Streams(streams) => {
                 let batch = FragmentStream::next_of(streams).await?;

@@ -10,6 +10,7 @@
 use super::{Execution, sequences::give_back, write::batch_for};
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{RoleId, TableId, TransactionId},
         write::Write,
@@ -67,7 +68,7 @@ pub async fn before_effect(execution: &mut Execution<'_>) -> Result<()> {
 /// Sends the rows that are held for the running routine, if any.
 pub async fn send_held_rows(execution: &mut Execution<'_>) -> Result<()> {
     match &execution.state.held_rows {
-        Some(held) if !held.rows.borrow().is_empty() => Box::pin(held.send(execution.connection)).await,
+        Some(held) if !held.rows.borrow().is_empty() => boxed(held.send(execution.connection)).await,
         _ => Ok(()),
     }
 }
@@ -91,12 +92,12 @@ impl HeldRows {
         let bytes: usize = row.writes.iter().map(|write| write.key.len() + write.value().map_or(0, <[u8]>::len)).sum();
         // A long row goes alone, and is not copied.
         if self.bytes.get() + bytes > BYTES_MAX {
-            Box::pin(self.send(connection)).await?;
+            boxed(self.send(connection)).await?;
         }
         self.bytes.set(self.bytes.get() + bytes);
         self.rows.borrow_mut().push(row);
         let is_full = bytes > BYTES_MAX || self.rows.borrow().len() >= ROWS_MAX;
-        if is_full { Box::pin(self.send(connection)).await } else { Ok(()) }
+        if is_full { boxed(self.send(connection)).await } else { Ok(()) }
     }
 
     /// For their owner: the outcome of its work, after the remaining rows are written.

@@ -8,7 +8,7 @@ use super::{
     program::term::{self, Iterations},
 };
 use crate::{
-    base::{batch::Batch, value::Value},
+    base::{batch::Batch, boxed::boxed, value::Value},
     coordinator::state::{replicas::ReplicaAccess, shared::Core},
     error::{Error, Result},
     kv::InnerReads,
@@ -177,7 +177,7 @@ impl InnerPlan {
         }
         let program = self.term.as_mut().filter(|_| parent.context.spilled_rows_of(*slot).is_none())?;
         let work_table = term::few_rows(program, records, &core.shard)?;
-        let rows = Box::pin(term::iterate(program, (work_table, *count as usize), parent, &core.shard)).await;
+        let rows = boxed(term::iterate(program, (work_table, *count as usize), parent, &core.shard)).await;
         if rows.is_none() {
             self.term = None;
         }

@@ -4,6 +4,7 @@ use super::{Execution, catch_up::before_nested_reads, nested::locks_rows};
 use crate::{
     base::{
         batch::{Batch, Column},
+        boxed::boxed,
         ids::TableId,
         limits::IDENTIFIER_BYTES_MAX,
         lock_mode::{LockMode, LockWait, RowLockMode},
@@ -44,7 +45,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             // A row that the cursor would leave out must not count toward its LIMIT.
             if let Some(usage) = execution.connection.cursor_rows.fetching_under_limit(execution.state.depth)
                 && execution.connection.transaction.as_ref().is_some_and(|open| open.cursors.contains(&usage))
-                && Box::pin(are_unchanged(execution, std::slice::from_ref(&key), usage.statement)).await? == [false]
+                && boxed(are_unchanged(execution, std::slice::from_ref(&key), usage.statement)).await? == [false]
             {
                 return Ok(Value::Bool(false));
             }
@@ -67,7 +68,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
         TransactionCall::Lock { lock, is_for_session, waits } => {
             let is_granted = execution.connection.lock_advisory(named(lock), is_for_session, waits).await?;
             if is_granted && execution.state.depth > 0 {
-                Box::pin(execution.connection.renew_unused_snapshot()).await?;
+                boxed(execution.connection.renew_unused_snapshot()).await?;
             }
             Value::Bool(is_granted)
         }

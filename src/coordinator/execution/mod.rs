@@ -55,7 +55,7 @@ pub(crate) mod with_rows;
 pub mod write;
 
 use crate::{
-    base::{batch::Batch, ids::TableId, time::Timestamp, value::Value},
+    base::{batch::Batch, boxed::boxed, ids::TableId, time::Timestamp, value::Value},
     catalog::{Catalog, Table},
     coordinator::state::{connection::Connection, settings::SettingValues, visibility::Made},
     error::Result,
@@ -238,7 +238,7 @@ impl Execution<'_> {
     /// The same for work that evaluates only `expressions`. Columns, literals and parameters need no fiber.
     pub async fn evaluate_for<T>(&mut self, expressions: &[Expr], work: impl FnOnce() -> Result<T>) -> Result<T> {
         let is_leaf = |expr: &Expr| matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. });
-        if expressions.iter().all(is_leaf) { work() } else { Box::pin(self.evaluate(work)).await }
+        if expressions.iter().all(is_leaf) { work() } else { boxed(self.evaluate(work)).await }
     }
 
     /// The next rows of a query; `None` after the last.

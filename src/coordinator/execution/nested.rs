@@ -21,6 +21,7 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, Column},
+        boxed::boxed,
         fiber,
         ids::SchemaId,
         sqlstate::SqlState,
@@ -125,7 +126,7 @@ impl<'a> TriggerCall<'a> {
 pub async fn call_trigger(execution: &mut Execution<'_>, call: TriggerCall<'_>) -> Result<Option<Vec<Value>>> {
     if call.trigger.function == redundant_updates::OID {
         let (old, new) = (call.old.unwrap_or_default(), call.new.unwrap_or_default());
-        let is_unchanged = Box::pin(execution.evaluate(|| Ok(redundant_updates::is_unchanged(&old, &new)))).await?;
+        let is_unchanged = boxed(execution.evaluate(|| Ok(redundant_updates::is_unchanged(&old, &new)))).await?;
         return Ok((!is_unchanged).then_some(new));
     }
     execution.apply_settings()?;
@@ -139,7 +140,7 @@ pub async fn call_trigger(execution: &mut Execution<'_>, call: TriggerCall<'_>) 
     let fields =
         context.session.style.types.fields(DataType::of(TypeKind::Composite(call.relation))).unwrap_or_default();
     let fields: Vec<_> = fields.iter().filter(|field| !field.dropped).collect();
-    Box::pin(execution.evaluate(|| full_text::trigger::update(call.trigger, &fields, &mut row, &context))).await?;
+    boxed(execution.evaluate(|| full_text::trigger::update(call.trigger, &fields, &mut row, &context))).await?;
     Ok(Some(row))
 }
 
@@ -232,7 +233,7 @@ pub async fn plan(execution: &Execution<'_>, text: &str, parameters: &[DataType]
     let script =
         execution.connection.preemptible().run(|| Script::with_variables(text, Variables::of_generated())).await?;
     let parsed = only_statement(script)?;
-    Box::pin(CachedPlan::with_types(execution.connection, parsed, parameters)).await
+    boxed(CachedPlan::with_types(execution.connection, parsed, parameters)).await
 }
 
 /// Plans and runs one statement that the server has generated.
@@ -268,9 +269,9 @@ pub async fn open_for(
     visibility::next_statement(execution);
     let Some(mut retry) = NestedRetry::of(execution) else { return attempt(execution, plan, values, wanted).await };
     let cursor = loop {
-        match Box::pin(attempt(execution, plan, values.clone(), wanted)).await {
+        match boxed(attempt(execution, plan, values.clone(), wanted)).await {
             Ok(cursor) => break cursor,
-            Err(error) => Box::pin(retry.recover(execution, error)).await?,
+            Err(error) => boxed(retry.recover(execution, error)).await?,
         }
     };
     retry.finish(execution).await;
@@ -342,7 +343,7 @@ async fn enter(execution: &mut Execution<'_>) -> Result<StatementState> {
     before_nested_reads(execution).await?;
     execution.connection.open_transaction();
     if execution.connection.granted.is_new() && execution.state.visibility.is_volatile() {
-        Box::pin(execution.connection.watch_reads()).await?;
+        boxed(execution.connection.watch_reads()).await?;
     }
     Ok(state)
 }
@@ -395,7 +396,7 @@ pub async fn send_notices(connection: &Connection) -> Result<()> {
         connection.notices.sent().await;
         Ok(())
     };
-    Box::pin(connection.cancel.race(sending)).await
+    boxed(connection.cancel.race(sending)).await
 }
 
 async fn start(
@@ -437,7 +438,7 @@ pub async fn run_query(
         && !execution.connection.cursor_rows.is_recording(execution.state.depth)
     {
         let context = statement_context(execution, statement, values).await?;
-        let row = Box::pin(run_program(execution, program, &context)).await?;
+        let row = boxed(run_program(execution, program, &context)).await?;
         let row = row.ok_or_else(|| Error::internal("a program that locks a row has given up"))?;
         return Ok((row.rows as u64, if row.rows > 0 { Kept::of(row) } else { Kept::default() }));
     }

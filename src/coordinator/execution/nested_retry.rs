@@ -5,7 +5,7 @@
 
 use super::{Execution, host::runtime, visibility};
 use crate::{
-    base::{ids::TransactionId, sqlstate::SqlState},
+    base::{boxed::boxed, ids::TransactionId, sqlstate::SqlState},
     coordinator::state::checkpoint::Checkpoint,
     error::{Error, Result},
     txn::is_interrupted,
@@ -82,7 +82,7 @@ impl NestedRetry {
     /// After the last attempt: releases the locks that only earlier ones took.
     pub async fn finish(&self, caller: &mut Execution<'_>) {
         if self.conflicts > 0 {
-            Box::pin(caller.connection.open_transaction().kv.release_unused_locks()).await;
+            boxed(caller.connection.open_transaction().kv.release_unused_locks()).await;
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Execution;
 use crate::{
-    base::{features::Feature, ids::TransactionId, value::Value},
+    base::{boxed::boxed, features::Feature, ids::TransactionId, value::Value},
     error::Result,
     kv::outcomes::{self, OutcomeRow, Status},
     sql::{expr::functions::transactions::OutcomeCall, plan::MultiUse},
@@ -26,7 +26,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: OutcomeCall) -> Result<V
         OutcomeCall::IdIfAssigned => {
             let open = execution.connection.transaction.as_ref().filter(|open| open.outcome.is_some());
             match open.is_some() || execution.connection.kv().is_some_and(|kv| !kv.participants().is_empty()) {
-                true => Box::pin(serve(execution, OutcomeCall::Id)).await,
+                true => boxed(serve(execution, OutcomeCall::Id)).await,
                 false => Ok(Value::Null),
             }
         }

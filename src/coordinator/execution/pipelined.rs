@@ -22,7 +22,7 @@ use super::{
     short::is_short,
 };
 use crate::{
-    base::{batch::Batch, ids::TabletId, join::join_all, time::Timestamp, value::Value},
+    base::{batch::Batch, boxed::boxed, ids::TabletId, join::join_all, time::Timestamp, value::Value},
     coordinator::state::{
         connection::{Connection, Preemptible},
         shared::Core,
@@ -195,11 +195,11 @@ pub async fn rows_of(
     let statement = if others.is_empty() {
         visible_plan(execution, plan).await?
     } else {
-        let statement = Box::pin(current_plan(execution, plan, values)).await?;
+        let statement = boxed(current_plan(execution, plan, values)).await?;
         if let Some(first) =
             ExpectedQuery::of(execution.connection, plan, values.to_vec()).filter(|_| may_run(execution))
         {
-            Box::pin(run(execution, std::iter::once(first).chain(others).collect())).await?;
+            boxed(run(execution, std::iter::once(first).chain(others).collect())).await?;
         }
         statement
     };
@@ -312,7 +312,7 @@ impl Job {
         };
         match (self.query.take(), program::of(&self.statement)) {
             (Some(mut query), _) => {
-                while let Some(batch) = Box::pin(query.next(core)).await? {
+                while let Some(batch) = boxed(query.next(core)).await? {
                     add(batch)?;
                 }
             }

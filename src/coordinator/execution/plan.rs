@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{IndexId, RoleId, TableId},
         sqlstate::SqlState,
@@ -169,13 +170,13 @@ impl CachedPlan {
         // Boxed: every statement would have to have room for them.
         let statement = match self.cached(connection) {
             Some(statement) => statement,
-            None => Box::pin(self.replan(connection)).await?,
+            None => boxed(self.replan(connection)).await?,
         };
         if connection.catalog_change().is_some() {
             super::pinned::check_statement(connection, &statement)?;
         }
         if statement.multi_use != MultiUse::None && multi::scans_own_writes(connection, &statement) {
-            return Box::pin(self.with_own_rows(connection)).await;
+            return boxed(self.with_own_rows(connection)).await;
         }
         Ok(statement)
     }
@@ -190,7 +191,7 @@ impl CachedPlan {
     ) -> Result<Arc<Statement>> {
         // Boxed: every statement would have to have room for it.
         if general.wants_values() {
-            Box::pin(self.replan_for_values(connection, general, values)).await
+            boxed(self.replan_for_values(connection, general, values)).await
         } else {
             Ok(general)
         }
@@ -494,7 +495,7 @@ pub async fn bind_with_history<T>(
             let Some(micros) = past.take_missing() else { return bound };
             micros
         };
-        Box::pin(past.fetch(connection, micros)).await?;
+        boxed(past.fetch(connection, micros)).await?;
     }
 }
 

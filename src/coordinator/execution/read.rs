@@ -9,7 +9,7 @@ use super::{
     read_ahead,
 };
 use crate::{
-    base::{batch::Batch, features::Feature, time::Timestamp, value::Value},
+    base::{batch::Batch, boxed::boxed, features::Feature, time::Timestamp, value::Value},
     coordinator::state::connection::Connection,
     error::{Error, Result},
     kv::{followers::has_followers, reads},
@@ -76,7 +76,7 @@ pub async fn start_read(
 ) -> Result<ReadRows> {
     if let Some(program) = program::of(statement).filter(|program| may_run(execution, program))
         // Boxed: every statement would have to have room for it.
-        && let Some(rows) = Box::pin(run_program(execution, program, &context)).await?
+        && let Some(rows) = boxed(run_program(execution, program, &context)).await?
     {
         return Ok(ReadRows::Complete(Some(rows).filter(|rows| rows.rows > 0)));
     }

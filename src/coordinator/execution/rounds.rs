@@ -15,6 +15,7 @@ use super::{
 use crate::{
     base::{
         batch::Batch,
+        boxed::boxed,
         limits::{BATCH_BYTES, BATCH_ROWS},
         row,
         types::{DataType, TypeKind},
@@ -146,7 +147,7 @@ impl Rounds {
         let extent = parent.reads_directly.then(|| Extent::of_first(&self.gather, self.limit, context)).flatten()?;
         let targets = targets_of(&self.gather, &context.session.catalog, context).ok()?;
         let reading = scan::read(&core.shard, (&self.gather.input, &targets), extent, (context, parent.view));
-        let Found { batch, is_partial } = Box::pin(reading).await?;
+        let Found { batch, is_partial } = boxed(reading).await?;
         if let Some(recorder) = parent.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
             let read = reread(&self.fragment(), &parent.view, context);
             targets.iter().for_each(|target| recorder.add(target.tablet, read.clone()));
@@ -175,7 +176,7 @@ impl Rounds {
     async fn end_round(&mut self) {
         let Some(ended) = self.running.take().filter(Query::is_watched) else { return };
         let mut measured =
-            Box::pin(ended.measurements(&mut SubplanMeasurements::new())).await.sources.pop().unwrap_or_default();
+            boxed(ended.measurements(&mut SubplanMeasurements::new())).await.sources.pop().unwrap_or_default();
         if self.limit < BATCH_ROWS {
             // EXPLAIN shows the fragment without the limit at its top.
             let of_tablets = measured.tablets.iter_mut().map(|tablet| &mut tablet.operators);

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{Seat, TabletId},
         join::{join_all, try_join_all},
         position::Intervals,
@@ -95,7 +96,7 @@ impl FragmentStarter<'_> {
 
     async fn start(&self, plan: &Arc<Node>, target: Target) -> Result<FragmentStream> {
         let (tablet, view) = match self.followers {
-            Some(followers) => Box::pin(followers.route(self.shard.kv(), target.tablet, self.view)).await?,
+            Some(followers) => boxed(followers.route(self.shard.kv(), target.tablet, self.view)).await?,
             None => (target.tablet, self.view),
         };
         let kept = (self.follows_moves && self.followers.is_none()).then(|| Box::new(target.clone()));
@@ -110,7 +111,7 @@ impl FragmentStarter<'_> {
             return Ok(stream.with_target(kept));
         }
         // Boxed: every fragment would have to have room for it.
-        Box::pin(async {
+        boxed(async {
             let seat = self.scanned.choose(self.shard, self.access, plan, target.tablet).await?;
             self.shard.fragments().start_at(seat, target.tablet, request).await
         })

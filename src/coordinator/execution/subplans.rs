@@ -9,6 +9,7 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, Column},
+        boxed::boxed,
         ids::RoleId,
         row,
         sqlstate::SqlState,
@@ -38,7 +39,7 @@ pub async fn statement_context(
     parameters: Vec<Value>,
 ) -> Result<Arc<Context>> {
     // Boxed: every statement would need room for it.
-    let sized = if statement.reads_sizes { Some(Box::pin(catalog_with_sizes(execution)).await?) } else { None };
+    let sized = if statement.reads_sizes { Some(boxed(catalog_with_sizes(execution)).await?) } else { None };
     let mut context = execution.context(parameters);
     if let Some(catalog) = sized {
         Arc::make_mut(&mut Arc::make_mut(&mut context).session).catalog = Arc::new(catalog);
@@ -56,7 +57,7 @@ pub async fn statement_context(
             // Boxed: it holds a whole query, and most statements have no subquery.
             SubplanRuns::Once => {
                 let view = execution.statement_view();
-                Box::pin(run_early(execution, number, subplan, &mut context, view)).await?
+                boxed(run_early(execution, number, subplan, &mut context, view)).await?
             }
             SubplanRuns::WhenNeeded
             | SubplanRuns::Before(_)
@@ -279,7 +280,7 @@ impl Correlated {
         let mut query = parent.child(plan, self.slots.iter().copied().zip(key), core)?;
         let value = value_of(&mut query, *kind, core, &parent.context).await?;
         if parent.clock.is_some() {
-            let measured = Box::pin(query.measurements(&mut self.measured)).await;
+            let measured = boxed(query.measurements(&mut self.measured)).await;
             self.measured.entry(self.number).or_default().add(measured);
         }
         Ok(value)

@@ -2,7 +2,7 @@
 
 use super::{Execution, locking::notify};
 use crate::{
-    base::{features::Feature, lock_mode::LockWait},
+    base::{boxed::boxed, features::Feature, lock_mode::LockWait},
     coordinator::state::notifications::Action,
     error::Result,
     sql::utility::Utility,
@@ -30,7 +30,7 @@ pub async fn run(execution: &mut Execution<'_>, utility: &Utility) -> Result<boo
             execution.connection.granted.note_explicit_table_lock();
             execution.connection.open_transaction().kv.rely_on_names();
             if execution.state.depth > 0 {
-                Box::pin(execution.connection.renew_unused_snapshot()).await?;
+                boxed(execution.connection.renew_unused_snapshot()).await?;
             }
         }
         Utility::Listen(channel) => execution.connection.on_commit(Action::Listen(channel.clone())).await?,

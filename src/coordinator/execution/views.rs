@@ -4,6 +4,7 @@ use super::{conflict_views, multi_views, node_views, statistics_views};
 use crate::{
     base::{
         batch::Batch,
+        boxed::boxed,
         ids::{DatabaseId, RoleId},
         types::DataType,
         value::Value,
@@ -111,15 +112,15 @@ async fn rows(
             let (report, of_multi) = zip(ClusterReport::collect(core), multi_views::replica_rows(core)).await;
             Ok([replica_rows(&report), of_multi].concat())
         }
-        "nodes" => Ok(Box::pin(node_views::node_rows(core)).await),
-        "zones" => Ok(Box::pin(node_views::zone_rows(core)).await),
-        "cores" => Ok(Box::pin(node_views::core_rows(core)).await),
+        "nodes" => Ok(boxed(node_views::node_rows(core)).await),
+        "zones" => Ok(boxed(node_views::zone_rows(core)).await),
+        "cores" => Ok(boxed(node_views::core_rows(core)).await),
         // Jobs name the tables of all databases.
         "jobs" if !catalog.roles().is_superuser(role) => Ok(Vec::new()),
-        "jobs" => Ok(Box::pin(job_list::statuses(core, None)).await.into_iter().map(job_row).collect()),
+        "jobs" => Ok(boxed(job_list::statuses(core, None)).await.into_iter().map(job_row).collect()),
         "links" => Ok(multi_views::link_rows(core).await),
-        "conflicts" => Box::pin(conflict_views::count_rows(core, catalog, (database, role))).await,
-        "conflict_log" => Box::pin(conflict_views::log_rows(core, catalog, (database, role), held)).await,
+        "conflicts" => boxed(conflict_views::count_rows(core, catalog, (database, role))).await,
+        "conflict_log" => boxed(conflict_views::log_rows(core, catalog, (database, role), held)).await,
         "hints" => Ok(multi_views::hint_rows(core).await),
         // The table that takes its place comes with the first leader-follower table.
         crate::catalog::DIVERGENT_OPS => Ok(Vec::new()),

@@ -2,7 +2,7 @@
 
 use super::{Execution, host::Served, nested::with_stack};
 use crate::{
-    base::value::Value,
+    base::{boxed::boxed, value::Value},
     error::{Error, Result},
     fragment::scratch::RowStore,
     sql::expr::Context,
@@ -31,7 +31,7 @@ pub async fn materialize(rows: RowStore, number: usize, context: &mut Arc<Contex
     if let Some(records) = rows.values_in_memory() {
         return Ok(Value::array(records));
     }
-    let spilled = Box::pin(rows.into_shared()).await?;
+    let spilled = boxed(rows.into_shared()).await?;
     Arc::make_mut(context).spilled_rows.extend(spilled.map(|rows| (number, rows)));
     Ok(Value::array(Vec::new()))
 }

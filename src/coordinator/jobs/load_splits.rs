@@ -13,7 +13,7 @@ use super::{
     running,
 };
 use crate::{
-    base::{features::Feature, ids::KeyspaceId},
+    base::{boxed::boxed, features::Feature, ids::KeyspaceId},
     catalog::SYSTEM_KEYSPACE,
     cluster::{self, Topology},
     coordinator::state::shared::Core,
@@ -153,7 +153,7 @@ pub(super) async fn run(core: Weak<Core>) {
                 let elapsed = now.saturating_sub(*interval_began.get_or_insert(now));
                 if elapsed >= Duration::from_secs(seconds) {
                     interval_began = Some(now);
-                    streaks = Box::pin(check(&core, elapsed, streaks)).await;
+                    streaks = boxed(check(&core, elapsed, streaks)).await;
                 }
             }
             None => (interval_began, streaks) = (None, None),

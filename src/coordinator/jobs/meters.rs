@@ -3,6 +3,7 @@
 use super::led_here;
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, KeyspaceId, TabletId},
         key,
         write::Write,
@@ -34,7 +35,7 @@ impl Meters {
             let meter = match old.remove(&own) {
                 Some(meter) => meter,
                 None => {
-                    let total = Box::pin(estimate(core, own)).await;
+                    let total = boxed(estimate(core, own)).await;
                     core.shard.tablets().transfers().begin(core.shard.env(), JobId::Rows(own.0, own.1, own.2), total)
                 }
             };

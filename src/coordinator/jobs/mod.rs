@@ -27,7 +27,10 @@ mod temporary;
 
 use super::state::shared::Core;
 use crate::{
-    base::ids::{KeyspaceId, Seat, TabletId},
+    base::{
+        boxed::boxed,
+        ids::{KeyspaceId, Seat, TabletId},
+    },
     catalog::{Catalog, repartition, replacement},
     cluster::{Change, Topology},
     env::TaskClass,
@@ -92,7 +95,7 @@ async fn clean_tablets(core: Weak<Core>) {
             let Some(cached) = led_here(&core, tablet).map(|led| led.ownership_now()) else { continue };
             let client = TabletClient { core: &core, tablet };
             let cleaned = match (client.unreconciled_rebuild(cached.as_deref()), cached) {
-                (Some(rebuilt), _) => Box::pin(client.reconcile(rebuilt)).await,
+                (Some(rebuilt), _) => boxed(client.reconcile(rebuilt)).await,
                 (None, Some(cached)) => cleanup::clean(client, &cached).await,
                 (None, None) => continue,
             };
@@ -172,7 +175,7 @@ async fn migrate(
     if core.shard.control().topology().is_multi(source) {
         // The token of an attempt must be above those of other nodes before it.
         core.shard.control().catch_up().await?;
-        Box::pin(multi_migration::MultiMigration::new(core, span, [source, target], transactions, meter).run()).await?;
+        boxed(multi_migration::MultiMigration::new(core, span, [source, target], transactions, meter).run()).await?;
     } else {
         let [from, to] = [source, target].map(|tablet| TabletClient { core, tablet });
         Migration { core, span, source: from, target: to, meter }.run().await?;

@@ -4,7 +4,10 @@
 
 use super::{balance::Balancer, change_catalog, running, spread};
 use crate::{
-    base::ids::{NodeId, TabletId},
+    base::{
+        boxed::boxed,
+        ids::{NodeId, TabletId},
+    },
     catalog::{Catalog, Keyspace, Partitioner, Replication, ReplicationMode, repartition, ring},
     cluster::{Change, Member, Mode, Pool, Topology},
     coordinator::state::shared::Core,
@@ -166,7 +169,7 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>, unused: &mut
         };
         return change_catalog(core, correct).await.map(|()| false);
     }
-    if Box::pin(super::lost_tablets::rebuild_unused(&core.shard)).await? {
+    if boxed(super::lost_tablets::rebuild_unused(&core.shard)).await? {
         *unused_since = None;
         return Ok(false);
     }

@@ -4,7 +4,7 @@
 
 use super::Change;
 use crate::{
-    base::{ids::TabletId, time::Timestamp},
+    base::{boxed::boxed, ids::TabletId, time::Timestamp},
     coordinator::Coordinator,
     env::TaskClass,
     error::Result,
@@ -62,7 +62,7 @@ pub async fn get<R: Respond<Option<Vec<u8>>>>(coordinator: Coordinator, calls: V
         Some(row) => respond(&coordinator, elapsed(&coordinator, began), caller, records::copy_value(row.as_deref())),
         None => get_alone(&coordinator, began, key, caller),
     };
-    Box::pin(batch::read(kv, layout.catalog_version(), waiting, answer)).await;
+    boxed(batch::read(kv, layout.catalog_version(), waiting, answer)).await;
 }
 
 /// Makes changes, each as [`Coordinator::write_keys`] does. The future must be run to its end.

@@ -6,10 +6,10 @@
 //! namespaces, and `mixed.rs` has what a transaction may do with them. `batch.rs` runs the batches of drivers, and
 //! `key_calls.rs` those of the library. `rows` has the same calls for the rows of any table.
 
-pub(crate) mod batch;
+pub mod batch;
 mod definition;
 mod followers;
-pub(crate) mod key_calls;
+pub mod key_calls;
 mod listing;
 mod mixed;
 mod multi;
@@ -17,7 +17,7 @@ mod namespace;
 mod plain;
 mod registry;
 mod routes;
-pub(crate) mod rows;
+pub mod rows;
 mod transaction;
 
 pub use crate::base::locking::{LockStrategy, TransactionOptions};
@@ -39,7 +39,7 @@ use self::{
 };
 use super::Coordinator;
 use crate::{
-    base::{features::Feature, sqlstate::SqlState, time::Timestamp},
+    base::{boxed::boxed, features::Feature, sqlstate::SqlState, time::Timestamp},
     env::signal::Signal,
     error::{Error, Result},
     kv::{
@@ -77,9 +77,9 @@ impl Records<'_> {
                 namespace.count_op(kv, &stored);
             }
             let found = if namespace.table.is_multi() {
-                Box::pin(MultiRecords { kv, namespace: &namespace, options }.get(&stored)).await
+                boxed(MultiRecords { kv, namespace: &namespace, options }.get(&stored)).await
             } else if has_followers(kv, &namespace.keyspace) {
-                Box::pin(followers::get(kv, &namespace, stored, options)).await
+                boxed(followers::get(kv, &namespace, stored, options)).await
             } else {
                 // Keeps the version from being collected during the read.
                 let snapshot = kv.router().tablets().own().begin_snapshot();
@@ -87,7 +87,7 @@ impl Records<'_> {
             };
             match found {
                 Ok(record) => return Ok(record),
-                Err(error) => Box::pin(retry.after(kv, error)).await?,
+                Err(error) => boxed(retry.after(kv, error)).await?,
             }
         }
     }
@@ -118,9 +118,9 @@ impl Records<'_> {
             }
             let written = match change {
                 RecordChange::Write { value, .. } if has_followers(kv, &found.keyspace) => {
-                    Box::pin(check_epochs(kv, &found.keyspace, &options.session)).await?;
+                    boxed(check_epochs(kv, &found.keyspace, &options.session)).await?;
                     let committing = self.commit((namespace, &found), (key, stored.clone()), value, is_first);
-                    Box::pin(committing).await.and_then(|timestamp| {
+                    boxed(committing).await.and_then(|timestamp| {
                         followers::note_write(&found, &stored, timestamp, options)?;
                         Ok(WriteReceipt { timestamp, multi: None })
                     })
@@ -129,11 +129,11 @@ impl Records<'_> {
                     let committed = self.commit((namespace, &found), (key, stored), value, is_first).await;
                     committed.map(|timestamp| WriteReceipt { timestamp, multi: None })
                 }
-                _ => Box::pin(MultiRecords { kv, namespace: &found, options }.write(key, &stored, change)).await,
+                _ => boxed(MultiRecords { kv, namespace: &found, options }.write(key, &stored, change)).await,
             };
             match written {
                 Ok(receipt) => return Ok(receipt),
-                Err(error) => Box::pin(retry.after(kv, error)).await?,
+                Err(error) => boxed(retry.after(kv, error)).await?,
             }
         }
     }
@@ -230,7 +230,7 @@ impl<'a> Records<'a> {
         if let Ok(found) = self.0.1.namespaces.get(self.kv(), name) {
             return Ok(found);
         }
-        Box::pin(self.kv().control().try_refresh_catalog()).await;
+        boxed(self.kv().control().try_refresh_catalog()).await;
         self.0.1.namespaces.get(self.kv(), name)
     }
 
@@ -284,7 +284,7 @@ impl<'a> Records<'a> {
         // Waiting for the lock is slower, but of many optimistic writers of one key each could lose every time.
         let strategy =
             if is_first && !namespace.is_plain() { LockStrategy::Optimistic } else { LockStrategy::TwoPhase };
-        Box::pin(self.write_in_transaction(name, key, value, strategy)).await
+        boxed(self.write_in_transaction(name, key, value, strategy)).await
     }
 
     /// A change of a multi-leader namespace, for a mixed transaction to send after its commit.
@@ -313,7 +313,7 @@ impl<'a> Records<'a> {
         value: Option<&[u8]>,
         lock_strategy: LockStrategy,
     ) -> Result<Timestamp> {
-        let options = TransactionOptions { lock_strategy, ..TransactionOptions::default() };
+        let options = TransactionOptions::default().with_lock_strategy(lock_strategy);
         let mut transaction = RecordTransaction::begin(self.0, options).await?;
         transaction.buffer(namespace, key, value).await?;
         transaction.commit().await

@@ -6,6 +6,7 @@
 use super::{invalid, multi::MergeState};
 use crate::{
     base::{
+        boxed::boxed,
         ids::{ColumnId, IndexId, SchemaId, TabletId},
         key::{self, PREFIX_BYTES},
         limits::{KEY_BYTES_MAX, RECORD_KEY_BYTES_MAX},
@@ -302,7 +303,7 @@ impl Namespace {
         // The call that tells a timestamp sees only committed versions.
         let committed = self.read(kv, stored.clone(), view.snapshot).await?;
         let keys = [(self.tablet_of(&stored)?, stored)];
-        let Some(row) = Box::pin(kv.get_many(view, &keys, |_| Ok(()))).await?.pop().flatten() else { return Ok(None) };
+        let Some(row) = boxed(kv.get_many(view, &keys, |_| Ok(()))).await?.pop().flatten() else { return Ok(None) };
         let at = committed.filter(|record| record.bytes == row).map_or(view.snapshot, |record| record.timestamp);
         self.decode(row, at)
     }

@@ -4,7 +4,10 @@
 //! statements, which maintain the indexes. So is the scan of a multi-leader table, or without the system tablet.
 
 use crate::{
-    base::{ids::SchemaId, limits::RECORD_KEY_BYTES_MAX, sqlstate::SqlState, value::Value, write::check_key_bytes},
+    base::{
+        boxed::boxed, ids::SchemaId, limits::RECORD_KEY_BYTES_MAX, sqlstate::SqlState, value::Value,
+        write::check_key_bytes,
+    },
     catalog::Table,
     coordinator::{Coordinator, Fetch, Principal, Session, Started, Startup},
     error::{Error, Result},
@@ -42,7 +45,7 @@ impl Coordinator {
             let layout = records::current_layout(kv).await?;
             let written = match layout.is_plain() {
                 true => records::try_write(kv, &layout, &changes, Scope::Anywhere).await,
-                false => Box::pin(write_by_sql(self, layout.table(), &changes)).await,
+                false => boxed(write_by_sql(self, layout.table(), &changes)).await,
             };
             match written {
                 Ok(()) => {
@@ -50,7 +53,7 @@ impl Coordinator {
                     changes.iter().filter(|_| layout.is_plain()).for_each(|(key, _)| records::count_op(kv, key));
                     return Ok(());
                 }
-                Err(error) => Box::pin(retry.after(kv, error)).await?,
+                Err(error) => boxed(retry.after(kv, error)).await?,
             }
         }
     }
@@ -61,11 +64,11 @@ impl Coordinator {
     }
 
     /// The same in one piece of memory, for a caller on another thread.
-    pub(crate) async fn scan_packed(&self, from: Vec<u8>, limit: usize) -> Result<Found> {
+    pub async fn scan_packed(&self, from: Vec<u8>, limit: usize) -> Result<Found> {
         let (kv, mut retry) = (self.shard().kv(), Retry::default());
         loop {
             if records::current_layout(kv).await?.is_multi() || !catch_up(kv).await {
-                let (first, mut found) = (Box::pin(self.first_keys(from, limit)).await?, Found::new(limit));
+                let (first, mut found) = (boxed(self.first_keys(from, limit)).await?, Found::new(limit));
                 first.iter().for_each(|(key, value)| found.push(key, value));
                 return Ok(found);
             }
@@ -75,7 +78,7 @@ impl Coordinator {
             }
             match records::ordered::first(kv, &layout, &from, limit).await {
                 Ok(first) => return Ok(first),
-                Err(error) => Box::pin(retry.after(kv, error)).await?,
+                Err(error) => boxed(retry.after(kv, error)).await?,
             }
         }
     }
@@ -132,7 +135,7 @@ async fn catch_up(kv: &Kv) -> bool {
         false
     };
     !kv.control().clock_may_lag()
-        || Box::pin(futures_lite::future::or(async { kv.catch_up().await.is_ok() }, overdue)).await
+        || boxed(futures_lite::future::or(async { kv.catch_up().await.is_ok() }, overdue)).await
 }
 
 /// False if the table has rows, and stays.

@@ -14,7 +14,7 @@ use super::{
     transaction::RecordTransaction,
 };
 use crate::{
-    base::{limits::RECORD_TRANSACTIONS_MAX, locking::KeyLock, sqlstate::SqlState, time::Timestamp},
+    base::{boxed::boxed, limits::RECORD_TRANSACTIONS_MAX, locking::KeyLock, sqlstate::SqlState, time::Timestamp},
     env::{
         Env, TaskClass,
         queue::{self, Receiver, Sender, TrySendError},
@@ -80,7 +80,7 @@ impl TransactionRegistry {
     }
 
     /// Whether no core of the node has an open transaction.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.entries().is_empty()
     }
 
@@ -206,8 +206,8 @@ impl TransactionHandle {
     }
 
     /// Makes a call on rows a step of the transaction.
-    pub(crate) async fn call_rows(&self, call: RowCall) -> Result<RowSet> {
-        self.call(async move |transaction| Box::pin(transaction.call_rows(&call)).await).await
+    pub async fn call_rows(&self, call: RowCall) -> Result<RowSet> {
+        self.call(async move |transaction| boxed(transaction.call_rows(&call)).await).await
     }
 
     /// A page of records as the transaction sees them.

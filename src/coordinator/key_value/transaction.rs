@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{TableId, TabletId},
         key::PREFIX_BYTES,
@@ -143,7 +144,7 @@ impl RecordTransaction {
 
     pub async fn get(&mut self, name: &str, key: RecordKey<'_>, lock: KeyLock) -> Result<Option<Record>> {
         if self.is_multi(name, lock != KeyLock::None).await? {
-            return Box::pin(self.get_multi(name, key)).await;
+            return boxed(self.get_multi(name, key)).await;
         }
         self.attempt(name, async |this, namespace| {
             let stored = namespace.stored_key(key)?;
@@ -165,7 +166,7 @@ impl RecordTransaction {
     pub async fn write(&mut self, name: &str, key: RecordKey<'_>, value: Option<&[u8]>) -> Result<()> {
         if self.is_multi(name, false).await? {
             let (change, options) = (RecordChange::Write { value, context: None }, RecordOptions::default());
-            let write = Box::pin(Records(&self.coordinator).deferred(name, key, change, &options)).await?;
+            let write = boxed(Records(&self.coordinator).deferred(name, key, change, &options)).await?;
             return self.defer(write);
         }
         let (namespace, stored) = self.buffer(name, key, value).await?;
@@ -251,7 +252,7 @@ impl RecordTransaction {
 
     pub async fn list(&mut self, name: &str, listing: &Listing) -> Result<Page> {
         if self.is_multi(name, false).await? {
-            return Box::pin(self.list_multi(name, listing)).await;
+            return boxed(self.list_multi(name, listing)).await;
         }
         self.attempt(name, async |this, namespace| {
             let view = this.view(namespace);
@@ -393,7 +394,7 @@ impl RecordTransaction {
             self.kv().router().require_feature(Feature::TableRecords)?;
             let request =
                 LockRequest { mode: LockMode::SHARED_KEY, waits: true, skips_changed: false, is_covered: false };
-            Box::pin(self.inner.kv().lock_rows(tables, &stored, request, wait)).await.map(drop)
+            boxed(self.inner.kv().lock_rows(tables, &stored, request, wait)).await.map(drop)
         } else {
             self.inner.kv().lock(tables, stored, wait).await
         };

@@ -1,7 +1,7 @@
 //! Carries the last-write-wins losers that a core's replicas have found to the conflict log, and sweeps that log.
 
 use crate::{
-    base::ids::TabletId,
+    base::{boxed::boxed, ids::TabletId},
     coordinator::{
         jobs::{POLL, running},
         state::shared::Core,
@@ -20,13 +20,13 @@ pub(super) async fn run(core: Weak<Core>) {
     while let Some(core) = running(&core).filter(|core| core.shard.tablets().raft().is_some()) {
         let env = core.shard.env().clone();
         for tablet in LoserReport::pending(core.shard.tablets().multi()) {
-            if let Err(error) = Box::pin(report(&core, tablet)).await {
+            if let Err(error) = boxed(report(&core, tablet)).await {
                 tracing::debug!(%tablet, %error, "the losers of conflicts are not reported yet");
             }
         }
         let version = core.shard.catalog().version();
         if version != swept_version || env.now() >= swept_at + SWEEP_INTERVAL {
-            match Box::pin(conflicts::sweep(core.shard.kv())).await {
+            match boxed(conflicts::sweep(core.shard.kv())).await {
                 Ok(true) => {}
                 Ok(false) => (swept_version, swept_at) = (version, env.now()),
                 Err(error) => tracing::debug!(%error, "the conflict log is not swept yet"),

@@ -7,6 +7,7 @@
 use super::divergent;
 use crate::{
     base::{
+        boxed::boxed,
         ids::{StorageId, TabletId},
         join::join_all,
         key,
@@ -35,7 +36,7 @@ pub(super) async fn run(core: Weak<Core>) {
     while let Some(core) = running(&core).filter(|core| core.shard.tablets().raft().is_some()) {
         let (salvage, mut pause) = (core.shard.tablets().multi().salvage(), POLL);
         for tablet in salvage.pending_evicted() {
-            match Box::pin(hand_over(&core, tablet)).await {
+            match boxed(hand_over(&core, tablet)).await {
                 Ok(()) => salvage.note_handed_over(tablet),
                 Err(error) => pause = put_off(&core, tablet, &error),
             }
@@ -43,7 +44,7 @@ pub(super) async fn run(core: Weak<Core>) {
         let catalog = core.shard.catalog();
         for tablet in salvage.pending_search(&catalog) {
             let searching = async { save_late_writes(&core, &catalog, tablet, &salvage.open(tablet).await?).await };
-            match Box::pin(searching).await {
+            match boxed(searching).await {
                 Ok(()) => salvage.note_searched(tablet, catalog.clone()),
                 Err(error) => pause = put_off(&core, tablet, &error),
             }

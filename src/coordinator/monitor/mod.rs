@@ -13,7 +13,10 @@ pub use storage::StorageListing;
 
 use super::state::{report::ask_all_cores, shared::Core};
 use crate::{
-    base::ids::{NodeId, ShardId},
+    base::{
+        boxed::{Boxed, boxed},
+        ids::{NodeId, ShardId},
+    },
     cluster::{
         Job,
         proto::{CoreMetrics, NodeLink, NodeLinks, NodeMetrics},
@@ -90,71 +93,71 @@ pub struct Monitor(pub(super) Rc<Core>);
 
 impl Monitor {
     /// All members.
-    pub async fn nodes(&self) -> Result<Vec<NodeInfo>> {
-        let links = self.0.shard.router().call_core(ShardId(0), calls::GetNodeLinks).await?;
-        Ok(NodeInfo::of_links(&self.0.shard, &links.0))
+    pub fn nodes(&self) -> Boxed<'_, Result<Vec<NodeInfo>>> {
+        boxed(async move {
+            let links = self.0.shard.router().call_core(ShardId(0), calls::GetNodeLinks).await?;
+            Ok(NodeInfo::of_links(&self.0.shard, &links.0))
+        })
     }
 
     /// The counters and gauges of every core of every node. A core that does not answer soon is listed as unreachable.
-    pub async fn metrics(&self) -> Value {
-        let (shard, topology) = (&self.0.shard, self.0.shard.control().topology());
-        let time_ms = shard.env().wall_micros() / 1000;
-        let replies = ask_all_cores(&self.0, &topology, METRICS_TIMEOUT, || calls::GetMetrics).await;
-        let nodes = topology.members.iter().map(|(node, member)| {
-            let own = replies.iter().filter(|(seat, _)| seat.node == *node);
-            let whole = own.clone().find_map(|(_, reply)| reply.as_ref()?.0.node.as_ref());
-            let cores: Vec<Value> = own.map(|(seat, it)| core_json(seat.core, it.as_ref().map(|it| &it.0))).collect();
-            let all_are = |state: &str| cores.iter().all(|core| core["state"] == state);
-            let state = match member.is_leaving {
-                _ if all_are("unreachable") => "unreachable",
-                true => "leaving",
-                false if all_are("up") => "up",
-                false => "degraded",
-            };
-            let mut shown = whole.map_or_else(|| json!({}), node_json);
-            shown["node"] = member.name.as_str().into();
-            shown["state"] = state.into();
-            shown["cores"] = cores.into();
-            shown
-        });
-        json!({
-            "node": topology.name_of(shard.router().node()),
-            "time_ms": time_ms,
-            "latency_bounds_us": Vec::from_iter((0..DURATION_BUCKETS).map(|power| 1u64 << power)),
-            "nodes": Vec::from_iter(nodes),
+    pub fn metrics(&self) -> Boxed<'_, Value> {
+        boxed(async move {
+            let (shard, topology) = (&self.0.shard, self.0.shard.control().topology());
+            let time_ms = shard.env().wall_micros() / 1000;
+            let replies = ask_all_cores(&self.0, &topology, METRICS_TIMEOUT, || calls::GetMetrics).await;
+            let nodes = topology.members.iter().map(|(node, member)| {
+                let own = replies.iter().filter(|(seat, _)| seat.node == *node);
+                let whole = own.clone().find_map(|(_, reply)| reply.as_ref()?.0.node.as_ref());
+                let cores: Vec<Value> =
+                    own.map(|(seat, it)| core_json(seat.core, it.as_ref().map(|it| &it.0))).collect();
+                let all_are = |state: &str| cores.iter().all(|core| core["state"] == state);
+                let state = match member.is_leaving {
+                    _ if all_are("unreachable") => "unreachable",
+                    true => "leaving",
+                    false if all_are("up") => "up",
+                    false => "degraded",
+                };
+                let mut shown = whole.map_or_else(|| json!({}), node_json);
+                shown["node"] = member.name.as_str().into();
+                shown["state"] = state.into();
+                shown["cores"] = cores.into();
+                shown
+            });
+            json!({
+                "node": topology.name_of(shard.router().node()),
+                "time_ms": time_ms,
+                "latency_bounds_us": Vec::from_iter((0..DURATION_BUCKETS).map(|power| 1u64 << power)),
+                "nodes": Vec::from_iter(nodes),
+            })
         })
     }
 
     /// The samples of all nodes from the last `minutes`, merged into about `points` for each node, as JSON text.
     /// `reserve` gets the size of the text as it grows, and may refuse it.
-    pub(crate) async fn history(
-        &self,
-        minutes: u64,
-        points: u64,
-        reserve: impl FnMut(usize) -> Result<()>,
-    ) -> Result<String> {
+    pub async fn history(&self, minutes: u64, points: u64, reserve: impl FnMut(usize) -> Result<()>) -> Result<String> {
         history::samples(&self.0, minutes, points, reserve).await
     }
 
     /// The newest events: what this node has seen of the cluster, and what each node reports of itself.
-    pub async fn events(&self, limit: u32) -> Value {
-        history::events(&self.0, limit).await
+    pub fn events(&self, limit: u32) -> Boxed<'_, Value> {
+        boxed(async move { history::events(&self.0, limit).await })
     }
 
     /// The moves of replicas and rows that this core knows of.
-    pub(crate) fn jobs(&self) -> Vec<Job> {
+    pub fn jobs(&self) -> Vec<Job> {
         let jobs = super::state::job_list::list(&self.0.shard.catalog(), &self.0.shard.control().topology(), None);
         jobs.into_iter().map(|(_, job)| job).collect()
     }
 
     /// Whether every partition stays available if this node stops now, and if not, why.
-    pub async fn safe_to_stop(&self) -> StopCheck {
-        stop::check(&self.0).await
+    pub fn safe_to_stop(&self) -> Boxed<'_, StopCheck> {
+        boxed(async move { stop::check(&self.0).await })
     }
 
     /// The first `limit` entries of a listing of any node. 42704 if there is no such node, 57P03 if one of its cores does not answer.
-    pub async fn storage(&self, node: &str, listing: StorageListing, limit: usize) -> Result<Value> {
-        storage::list(&self.0, node, listing, limit).await
+    pub fn storage<'a>(&'a self, node: &'a str, listing: StorageListing, limit: usize) -> Boxed<'a, Result<Value>> {
+        boxed(async move { storage::list(&self.0, node, listing, limit).await })
     }
 }
 

@@ -5,6 +5,7 @@
 use super::{Partitions, TableName, name::keyspace_of};
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         ids::{IndexId, KeyspaceId, NodeId, TabletId},
         key,
         limits::PARTITIONS_PER_KEYSPACE_MAX,
@@ -58,10 +59,12 @@ pub(super) enum Pending {
 
 impl Partitions {
     /// Begins an action, and with `wait` sees it to its end.
-    pub async fn run(&self, name: &TableName, action: PartitionAction, wait: bool) -> Result<Job> {
-        let (this, name) = (Partitions(self.0.clone()), name.clone());
-        let (job, pending) = self.detached(async move { this.begin(&name, action).await }).await?;
-        Ok(Job { job, state: self.state_of(pending, wait).await?.into() })
+    pub fn run<'a>(&'a self, name: &'a TableName, action: PartitionAction, wait: bool) -> Boxed<'a, Result<Job>> {
+        boxed(async move {
+            let (this, name) = (Partitions(self.0.clone()), name.clone());
+            let (job, pending) = self.detached(async move { this.begin(&name, action).await }).await?;
+            Ok(Job { job, state: self.state_of(pending, wait).await?.into() })
+        })
     }
 
     /// Runs work in a task of its own, since the caller may go away and a commit must not be dropped half-way.
@@ -108,11 +111,13 @@ impl Partitions {
     }
 
     /// Has a single node keep all partitions in its first `tablets` tablets, evenly, and waits until they are there.
-    pub async fn spread(&self, tablets: u16) -> Result<()> {
-        let (shard, cores) = (&self.0.shard, self.0.shard.count());
-        let resize = Change::Resize { node: shard.router().node(), cores, draining: cores.saturating_sub(tablets) };
-        self.balance(&*shard.control().change_topology(resize).await?, None).await?;
-        self.wait_for(Pending::Everything(None)).await
+    pub fn spread(&self, tablets: u16) -> Boxed<'_, Result<()>> {
+        boxed(async move {
+            let (shard, cores) = (&self.0.shard, self.0.shard.count());
+            let resize = Change::Resize { node: shard.router().node(), cores, draining: cores.saturating_sub(tablets) };
+            self.balance(&*shard.control().change_topology(resize).await?, None).await?;
+            self.wait_for(Pending::Everything(None)).await
+        })
     }
 
     async fn begin(&self, name: &TableName, action: PartitionAction) -> Result<(String, Pending)> {

@@ -3,6 +3,7 @@
 use super::{Partitions, TableName, member, name::keyspace_of};
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         ids::{NodeId, TabletId},
         sqlstate::SqlState,
     },
@@ -32,32 +33,36 @@ pub struct TabletLeader {
 impl Partitions {
     /// Gives the tablets of a leader-follower table, or of all, to the follower on `node` or to the one that the table's
     /// `failover` option picks. Returns when they serve.
-    pub async fn fail_over(&self, name: &TableName, node: Option<&str>) -> Result<Vec<TabletLeader>> {
-        let (tablets, control) = (self.leader_tablets(name).await?, self.0.shard.control());
-        // A change that does nothing returns the stored topology, which may be newer than this node's.
-        let before = match control.topology() {
-            topology if topology.is_replicated() => control.change_topology(Change::Leadership(Vec::new())).await?,
-            topology => topology,
-        };
-        let node = node.map(|name| member(&before, name)).transpose()?;
-        let mut actions = Vec::new();
-        for &tablet in &tablets {
-            actions.extend(vacate(&before, tablet, node)?.map(|(epoch, action)| (tablet, epoch, action)));
-        }
-        if !actions.is_empty() {
-            if let Some(node) = node.filter(|node| control.misses(*node)) {
-                let message = format!("node \"{}\" cannot be reached", before.name_of(node));
-                return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint("Start it, or name another."));
+    pub fn fail_over<'a>(&'a self, name: &'a TableName, node: Option<&'a str>) -> Boxed<'a, Result<Vec<TabletLeader>>> {
+        boxed(async move {
+            let (tablets, control) = (self.leader_tablets(name).await?, self.0.shard.control());
+            // A change that does nothing returns the stored topology, which may be newer than this node's.
+            let before = match control.topology() {
+                topology if topology.is_replicated() => control.change_topology(Change::Leadership(Vec::new())).await?,
+                topology => topology,
+            };
+            let node = node.map(|name| member(&before, name)).transpose()?;
+            let mut actions = Vec::new();
+            for &tablet in &tablets {
+                actions.extend(vacate(&before, tablet, node)?.map(|(epoch, action)| (tablet, epoch, action)));
             }
-            self.await_topology(&*control.change_topology(Change::Leadership(actions)).await?).await?;
-        }
-        self.await_topology(&before).await?;
-        let mut leaders = Vec::new();
-        for tablet in tablets {
-            let waiting = self.0.shard.env().timeout(WAIT_MAX, self.await_leader(&before, tablet, node));
-            leaders.push(waiting.await.unwrap_or_else(|| Err(not_taken_over(tablet)))?);
-        }
-        Ok(leaders)
+            if !actions.is_empty() {
+                if let Some(node) = node.filter(|node| control.misses(*node)) {
+                    let message = format!("node \"{}\" cannot be reached", before.name_of(node));
+                    return Err(
+                        Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint("Start it, or name another.")
+                    );
+                }
+                self.await_topology(&*control.change_topology(Change::Leadership(actions)).await?).await?;
+            }
+            self.await_topology(&before).await?;
+            let mut leaders = Vec::new();
+            for tablet in tablets {
+                let waiting = self.0.shard.env().timeout(WAIT_MAX, self.await_leader(&before, tablet, node));
+                leaders.push(waiting.await.unwrap_or_else(|| Err(not_taken_over(tablet)))?);
+            }
+            Ok(leaders)
+        })
     }
 
     async fn leader_tablets(&self, name: &TableName) -> Result<BTreeSet<TabletId>> {

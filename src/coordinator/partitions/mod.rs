@@ -19,7 +19,11 @@ use super::state::{
     shared::Core,
 };
 use crate::{
-    base::{ids::KeyspaceId, sqlstate::SqlState},
+    base::{
+        boxed::{Boxed, boxed},
+        ids::KeyspaceId,
+        sqlstate::SqlState,
+    },
     catalog::{Catalog, Table},
     cluster::{Job, JobId},
     error::{Effect, Error, Result},
@@ -31,44 +35,52 @@ pub struct Partitions(pub(super) Rc<Core>);
 
 impl Partitions {
     /// The catalog's version, which grows with every change of a partition map, and the partitions of a table.
-    pub async fn list(&self, name: &TableName) -> Result<(u64, Vec<PartitionInfo>)> {
-        let (catalog, table) = self.resolve(name).await?;
-        let report = ClusterReport::collect(&self.0).await;
-        // A transfer changes only the topology.
-        let version = catalog.version() + self.0.shard.control().topology().version;
-        Ok((version, report.partitions(name::keyspace_of(&catalog, &table)?, &table).collect()))
+    pub fn list<'a>(&'a self, name: &'a TableName) -> Boxed<'a, Result<(u64, Vec<PartitionInfo>)>> {
+        boxed(async move {
+            let (catalog, table) = self.resolve(name).await?;
+            let report = ClusterReport::collect(&self.0).await;
+            // A transfer changes only the topology.
+            let version = catalog.version() + self.0.shard.control().topology().version;
+            Ok((version, report.partitions(name::keyspace_of(&catalog, &table)?, &table).collect()))
+        })
     }
 
     /// The partition that has, or would have, the rows with a partition key.
-    pub async fn locate(&self, name: &TableName, key: &str) -> Result<PartitionInfo> {
-        let (catalog, table) = self.resolve(name).await?;
-        let keyspace = name::keyspace_of(&catalog, &table)?;
-        let pid = keyspace.pid_at(&keyspace.partitioner().position(&name.partition_key(&table, key)?));
-        Ok(ClusterReport::collect(&self.0).await.partition(keyspace, &table, pid))
+    pub fn locate<'a>(&'a self, name: &'a TableName, key: &'a str) -> Boxed<'a, Result<PartitionInfo>> {
+        boxed(async move {
+            let (catalog, table) = self.resolve(name).await?;
+            let keyspace = name::keyspace_of(&catalog, &table)?;
+            let pid = keyspace.pid_at(&keyspace.partitioner().position(&name.partition_key(&table, key)?));
+            Ok(ClusterReport::collect(&self.0).await.partition(keyspace, &table, pid))
+        })
     }
 
     /// The moves of replicas and rows that are in progress; of rows only those of the named table, if one is named.
-    pub async fn jobs(&self, name: &TableName) -> Result<Vec<JobStatus>> {
-        Ok(job_list::statuses(&self.0, self.named_keyspace(name).await?).await)
+    pub fn jobs<'a>(&'a self, name: &'a TableName) -> Boxed<'a, Result<Vec<JobStatus>>> {
+        boxed(async move { Ok(job_list::statuses(&self.0, self.named_keyspace(name).await?).await) })
     }
 
     /// Cancels the job with this id. Fails with 42704 if it is not running, and with 55000 if it must go on.
-    pub async fn cancel_job(&self, id: &str) -> Result<Job> {
-        let (core, id): (_, JobId) = (self.0.clone(), id.parse()?);
-        self.detached(async move { super::jobs::cancel::run(&core, id).await }).await
+    pub fn cancel_job<'a>(&'a self, id: &'a str) -> Boxed<'a, Result<Job>> {
+        boxed(async move {
+            let (core, id): (_, JobId) = (self.0.clone(), id.parse()?);
+            self.detached(async move { super::jobs::cancel::run(&core, id).await }).await
+        })
     }
 
     /// Flushes and compacts a table, or all tables, on every replica.
-    pub async fn compact(&self, name: &TableName) -> Result<()> {
-        let storages = match name {
-            TableName::Unspecified => None,
-            name => Some(vec![self.resolve(name).await?.1.storage]),
-        };
-        let control = self.0.shard.control();
-        let Some(node) = control.compact(storages.as_deref()).await?.pop_first() else { return Ok(()) };
-        let message = format!("node \"{}\" cannot be reached", control.topology().name_of(node));
-        let error = Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_effect(Effect::Unknown);
-        Err(error.with_hint("The replicas on reachable nodes were compacted. Repeat the request when it is back."))
+    pub fn compact<'a>(&'a self, name: &'a TableName) -> Boxed<'a, Result<()>> {
+        boxed(async move {
+            let storages = match name {
+                TableName::Unspecified => None,
+                name => Some(vec![self.resolve(name).await?.1.storage]),
+            };
+            let control = self.0.shard.control();
+            let Some(node) = control.compact(storages.as_deref()).await?.pop_first() else { return Ok(()) };
+            let message = format!("node \"{}\" cannot be reached", control.topology().name_of(node));
+            let error = Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_effect(Effect::Unknown);
+            Err(error.with_hint("The replicas on reachable nodes were compacted. Repeat the request when it is back."))
+        })
     }
 
     pub(super) async fn resolve(&self, name: &TableName) -> Result<(Arc<Catalog>, Arc<Table>)> {

@@ -28,7 +28,7 @@ impl TableName {
     }
 
     /// Fails with 42P01 if there is no such table.
-    pub(crate) fn resolve(&self, catalog: &Catalog) -> Result<Arc<Table>> {
+    pub fn resolve(&self, catalog: &Catalog) -> Result<Arc<Table>> {
         let find = |database: &str, schema: &str, name: &str| {
             catalog.resolve_table(catalog.database(database)?.id, &[], Some(schema), name).cloned()
         };

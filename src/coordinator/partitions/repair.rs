@@ -3,6 +3,7 @@
 use super::{Partitions, TableName, member, name::keyspace_of};
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         ids::{Seat, ShardId, StorageId, TabletId},
         sqlstate::SqlState,
     },
@@ -31,33 +32,41 @@ pub struct Fingerprints {
 
 impl Partitions {
     /// Compares the replicas of a multi-leader table, or of all if none is named. With `repair` they exchange what differs first.
-    pub async fn anti_entropy(&self, name: &TableName, repair: bool) -> Result<Convergence> {
-        let router = self.0.shard.router();
-        let mut outcome = Convergence { converged: true, keys_repaired: 0, tablets: Vec::new() };
-        for (tablet, storages) in self.multi_storages(name).await? {
-            let compared = router.anti_entropy(tablet, &storages, repair).await?;
-            let distinct = BTreeSet::from_iter(compared.fingerprints.iter().map(|(_, fingerprint)| *fingerprint));
-            outcome.converged &= distinct.len() == 1 && !distinct.contains(&None);
-            outcome.keys_repaired += compared.repaired;
-            let topology = router.topology();
-            let named = compared.fingerprints.iter().map(|(node, fingerprint)| {
-                (topology.name_of(*node), fingerprint.map(|fingerprint| format!("{fingerprint:032x}")))
-            });
-            outcome.tablets.push(Fingerprints { tablet, fingerprints: named.collect() });
-        }
-        Ok(outcome)
+    pub fn anti_entropy<'a>(&'a self, name: &'a TableName, repair: bool) -> Boxed<'a, Result<Convergence>> {
+        boxed(async move {
+            let router = self.0.shard.router();
+            let mut outcome = Convergence { converged: true, keys_repaired: 0, tablets: Vec::new() };
+            for (tablet, storages) in self.multi_storages(name).await? {
+                let compared = router.anti_entropy(tablet, &storages, repair).await?;
+                let distinct = BTreeSet::from_iter(compared.fingerprints.iter().map(|(_, fingerprint)| *fingerprint));
+                outcome.converged &= distinct.len() == 1 && !distinct.contains(&None);
+                outcome.keys_repaired += compared.repaired;
+                let topology = router.topology();
+                let named = compared.fingerprints.iter().map(|(node, fingerprint)| {
+                    (topology.name_of(*node), fingerprint.map(|fingerprint| format!("{fingerprint:032x}")))
+                });
+                outcome.tablets.push(Fingerprints { tablet, fingerprints: named.collect() });
+            }
+            Ok(outcome)
+        })
     }
 
     /// Pauses or resumes the background replication of a node's multi-leader and leader-follower replicas.
-    pub async fn set_replication_paused(&self, name: &str, is_paused: bool) -> Result<()> {
-        let (router, topology) = (self.0.shard.router(), self.0.shard.control().topology());
-        let node = member(&topology, name)?;
-        for core in (0..topology.members.get(&node).map_or(0, |member| member.cores)).map(ShardId) {
-            router.call_seat(Seat { node, core }, calls::SetPaused { is_paused }).await.map_err(|cause| {
-                no_answer(name, &cause).with_effect(if core == ShardId(0) { cause.effect() } else { Effect::Unknown })
-            })?;
-        }
-        Ok(())
+    pub fn set_replication_paused<'a>(&'a self, name: &'a str, is_paused: bool) -> Boxed<'a, Result<()>> {
+        boxed(async move {
+            let (router, topology) = (self.0.shard.router(), self.0.shard.control().topology());
+            let node = member(&topology, name)?;
+            for core in (0..topology.members.get(&node).map_or(0, |member| member.cores)).map(ShardId) {
+                router.call_seat(Seat { node, core }, calls::SetPaused { is_paused }).await.map_err(|cause| {
+                    no_answer(name, &cause).with_effect(if core == ShardId(0) {
+                        cause.effect()
+                    } else {
+                        Effect::Unknown
+                    })
+                })?;
+            }
+            Ok(())
+        })
     }
 
     /// Whether a node's background replication is paused.

@@ -9,7 +9,7 @@ use super::{
     values::Typed,
 };
 use crate::{
-    base::value::Value,
+    base::{boxed::boxed, value::Value},
     error::Result,
     sql::{
         bind::overloads::is_same,
@@ -86,7 +86,7 @@ async fn set_element(
         return Ok(());
     }
     let from = element.data_type;
-    Box::pin(frame.change(target, from, |whole, context| whole.with_element(path.to_vec(), element, context))).await
+    boxed(frame.change(target, from, |whole, context| whole.with_element(path.to_vec(), element, context))).await
 }
 
 /// Whether an assignment appends to its own variable, and may do so in place.
@@ -128,7 +128,7 @@ async fn run_append(
         operands.push((*function, Typed { value, data_type: operand.data_type() }));
     }
     let is_done = append_values(frame, target.slot, append, &operands)?;
-    if is_done { Ok(()) } else { Box::pin(append_copy(frame, target, whole, operands)).await }
+    if is_done { Ok(()) } else { boxed(append_copy(frame, target, whole, operands)).await }
 }
 
 /// The same by the functions themselves, for NULL, an empty array, several dimensions and errors.

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::{Array, Value},
@@ -134,14 +135,14 @@ pub async fn fire(
     // A cursor over a spilled transition table is read ahead, and may call routines then.
     let held_rows = call.held_rows.clone().filter(|_| !has_file);
     if let Some(held) = call.held_rows.filter(|_| has_file) {
-        Box::pin(held.send(execution.connection)).await?;
+        boxed(held.send(execution.connection)).await?;
     }
     let inputs = Inputs { parameters, tables, held_rows, is_tentative: call.is_tentative };
     routines.trigger_depth.update(|depth| depth + 1);
     let returned = run(routines, execution, &code, inputs, row_type).await;
     routines.trigger_depth.update(|depth| depth - 1);
     if has_file && returned.is_ok() {
-        Box::pin(routines.cursors.read_ahead_since(execution, mark)).await?;
+        boxed(routines.cursors.read_ahead_since(execution, mark)).await?;
     }
     let Value::Record(values) = returned?.0 else { return Ok(None) };
     Ok(Some(live_values(fields.as_deref().ok_or_else(missing)?, &values).collect()))

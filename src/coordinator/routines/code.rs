@@ -5,6 +5,7 @@
 use super::{expressions::Analysis, values::Typed};
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::SchemaId,
         sqlstate::SqlState,
@@ -93,7 +94,7 @@ impl CodeCache {
         if let Some(code) = self.0.borrow().get(&oid).and_then(|code| code.get()).filter(is_current) {
             return Ok(code);
         }
-        let (code, memory) = (Box::pin(Code::new(connection, routine)).await?, &connection.core.session_memory);
+        let (code, memory) = (boxed(Code::new(connection, routine)).await?, &connection.core.session_memory);
         let bytes = match &code.body {
             Body::Sql(statements) => statements.iter().map(|parsed| tree_bytes(&parsed.text)).sum::<usize>(),
             Body::Program(_) => PROGRAM_BYTES + BYTES_PER_TEXT_BYTE * code.routine.body.len(),
@@ -164,7 +165,7 @@ impl Code {
             let parsed = execution.connection.preemptible().run(parse).await?;
             CachedPlan::with_types(execution.connection, parsed, types).await
         };
-        let plan = Rc::new(Box::pin(planning).await?);
+        let plan = Rc::new(boxed(planning).await?);
         check_parameters(&plan, types.len())?;
         let (memory, bytes) = (&execution.connection.core.session_memory, kept_bytes(&plan));
         // An oversized plan would stay in the statement memory, and the session has no way to close it.

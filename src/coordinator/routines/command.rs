@@ -3,6 +3,7 @@
 use crate::{
     base::{
         batch::{Batch, Column},
+        boxed::boxed,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
@@ -22,10 +23,10 @@ pub async fn run(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
     let general = plan.statement(execution.connection).await?;
     let statement = plan.for_values(execution.connection, general, &values).await?;
     let lines = match &statement.body {
-        Body::Explain(explain) => Box::pin(run_explain(execution, explain, values, run_change)).await?,
+        Body::Explain(explain) => boxed(run_explain(execution, explain, values, run_change)).await?,
         Body::Utility(Utility::Show(Some(name))) => vec![execution.connection.settings.show(name)?],
         Body::Utility(utility) => return run_utility(execution, utility, plan).await.map(|()| Kept::default()),
-        _ => return Box::pin(run_define_with(execution, plan, &values)).await.map(|_| Kept::default()),
+        _ => return boxed(run_define_with(execution, plan, &values)).await.map(|_| Kept::default()),
     };
     let mut column = Column::new(DataType::of(TypeKind::Text));
     lines.iter().for_each(|line| column.push(Value::text(line)));
@@ -38,8 +39,8 @@ async fn run_utility(execution: &mut Execution<'_>, utility: &Utility, plan: &Ca
     }
     match utility {
         Utility::Empty | Utility::Accepted(_) => Ok(()),
-        Utility::SetConstraints { names, deferred } => Box::pin(set_constraints(execution, names, *deferred)).await,
-        Utility::Analyze { tables, verbose } => Box::pin(maintain(execution, tables, (false, true), *verbose)).await,
+        Utility::SetConstraints { names, deferred } => boxed(set_constraints(execution, names, *deferred)).await,
+        Utility::Analyze { tables, verbose } => boxed(maintain(execution, tables, (false, true), *verbose)).await,
         Utility::Vacuum { .. } => {
             Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, "VACUUM cannot be executed from a function"))
         }

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         types::{DataType, DeclaredType, RowField, TypeKind, describe},
         value::Value,
@@ -24,7 +25,7 @@ pub async fn check_domain(
     oid: Option<u32>,
 ) -> Result<()> {
     let Some(oid) = oid else { return Ok(()) };
-    Box::pin(routines.domain_checks.check(execution, &typed.value, oid)).await
+    boxed(routines.domain_checks.check(execution, &typed.value, oid)).await
 }
 
 /// The oid of a type that is a domain or may contain one.
@@ -79,7 +80,7 @@ pub async fn into_result(
     }
     let result = Typed { value: typed.into_type(to, context)?, data_type: to };
     if !fits && to.kind.is_row() {
-        Box::pin(check_converted(routines, execution, (from, &result), context)).await?;
+        boxed(check_converted(routines, execution, (from, &result), context)).await?;
     }
     // The caller checks a single result, since a body may end without one.
     check_domain(routines, execution, &result, routine.result.domain.filter(|_| routine.returns_set)).await?;

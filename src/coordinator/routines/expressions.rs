@@ -10,7 +10,7 @@ use super::{
     values::Typed,
 };
 use crate::{
-    base::{sqlstate::SqlState, steps, types::DataType, value::Value},
+    base::{boxed::boxed, sqlstate::SqlState, steps, types::DataType, value::Value},
     coordinator::execution::{held_rows::before_effect, nested::ALL_ROWS, pinned, plan::CachedPlan, visibility},
     error::{Error, Result},
     sql::{
@@ -145,7 +145,7 @@ async fn plan(frame: &mut Frame<'_>, sql: &Sql) -> Result<Form> {
 /// The plan of an expression, unless it needs operators.
 pub async fn planned(frame: &mut Frame<'_>, sql: &Sql) -> Result<Option<Planned>> {
     match known_plan(frame, sql) {
-        None => Ok(match Box::pin(plan(frame, sql)).await? {
+        None => Ok(match boxed(plan(frame, sql)).await? {
             Form::Expression(planned) => Some(planned),
             Form::Query(..) => None,
         }),
@@ -157,7 +157,7 @@ pub async fn planned(frame: &mut Frame<'_>, sql: &Sql) -> Result<Option<Planned>
 pub async fn evaluate(frame: &mut Frame<'_>, sql: &Sql) -> Result<Typed> {
     match at_once(frame, sql) {
         Some(typed) => Ok(typed),
-        None => Box::pin(evaluate_by_plan(frame, sql)).await,
+        None => boxed(evaluate_by_plan(frame, sql)).await,
     }
 }
 
@@ -165,9 +165,9 @@ async fn evaluate_by_plan(frame: &mut Frame<'_>, sql: &Sql) -> Result<Typed> {
     frame.effort.add_unknown();
     let (Planned { statement, analysis }, is_new) = match known_plan(frame, sql) {
         Some(known) => (known, false),
-        None => match Box::pin(plan(frame, sql)).await? {
+        None => match boxed(plan(frame, sql)).await? {
             Form::Expression(planned) => (planned, true),
-            Form::Query(query, values) => return Box::pin(only_value(frame, &query, values)).await,
+            Form::Query(query, values) => return boxed(only_value(frame, &query, values)).await,
         },
     };
     let expression = only_expression(&statement).ok_or_else(|| Error::internal("an expression has become a query"))?;
@@ -193,7 +193,7 @@ pub async fn value_of(
             return Ok(value);
         }
     }
-    Box::pin(compute(frame, slots, expression, simple)).await
+    boxed(compute(frame, slots, expression, simple)).await
 }
 
 /// The same by the general evaluator, which can wait and call routines.

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         sqlstate::SqlState,
         steps,
         types::{DataType, DeclaredType, TypeKind},
@@ -146,7 +147,7 @@ impl<'a> Frame<'a> {
         if self.tables.is_empty() {
             return Ok((Vec::new(), Vec::new()));
         }
-        let names = Box::pin(self.execution.connection.preemptible().run(|| Ok(names_in(text)))).await?;
+        let names = boxed(self.execution.connection.preemptible().run(|| Ok(names_in(text)))).await?;
         Ok(self.tables.iter().filter(|(name, _)| names.contains(name)).cloned().unzip())
     }
 
@@ -156,7 +157,7 @@ impl<'a> Frame<'a> {
         let owns_held_rows = self.execution.state.held_rows.is_none();
         let mut flow = run_block(self, &program.block).await.map_err(|error| self.located(error));
         if let Some(held) = self.execution.state.held_rows.take_if(|_| owns_held_rows) {
-            flow = Box::pin(held.finish(self.execution.connection, flow)).await;
+            flow = boxed(held.finish(self.execution.connection, flow)).await;
         }
         match flow? {
             Flow::Return(Some(value)) => Ok(value),
@@ -354,7 +355,7 @@ impl<'a> Frame<'a> {
             };
             return match value {
                 Some(value) => self.store(target.slot, Typed { value, data_type: own_type }).await,
-                None => Box::pin(self.change(target, typed.data_type, |_, _| Ok(typed))).await,
+                None => boxed(self.change(target, typed.data_type, |_, _| Ok(typed))).await,
             };
         }
         let is_record = !matches!(self.program.variables[target.slot].declared, Declared::Implicit);
@@ -384,7 +385,7 @@ impl<'a> Frame<'a> {
         if let Some((field, value)) = typed.field_at(&target.fields, &context) {
             check_domain(self.routines, &mut self.execution, &value, checked_oid(field.declared())).await?;
         } else if data_type.kind.is_row() && from != data_type.element() {
-            Box::pin(check_converted(self.routines, &mut self.execution, (from, &typed), &context)).await?;
+            boxed(check_converted(self.routines, &mut self.execution, (from, &typed), &context)).await?;
         }
         self.store(target.slot, typed).await
     }
@@ -537,7 +538,7 @@ impl<'a> Frame<'a> {
             if let Some(earlier) = last.take() {
                 earlier.finish(&mut self.execution).await?;
             }
-            let plan = Box::pin(CachedPlan::with_types(self.execution.connection, parsed, &types)).await?;
+            let plan = boxed(CachedPlan::with_types(self.execution.connection, parsed, &types)).await?;
             check_parameters(&plan, types.len())?;
             last = Some(RowReader::open(&mut self.execution, self.code, &plan, values.clone(), wanted).await?);
         }

@@ -5,7 +5,7 @@ use super::{
     values::{Typed, row_type},
 };
 use crate::{
-    base::{batch::Batch, sqlstate::SqlState, types::DataType, value::Value},
+    base::{batch::Batch, boxed::boxed, sqlstate::SqlState, types::DataType, value::Value},
     coordinator::execution::{
         Execution,
         locking::without_changed_rows,
@@ -51,7 +51,7 @@ impl RowReader {
                 Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Declare the function VOLATILE.")
             );
         }
-        let cursor = Box::pin(nested::open_for(execution, plan, values, wanted)).await?;
+        let cursor = boxed(nested::open_for(execution, plan, values, wanted)).await?;
         let fields = &cursor.statement.fields;
         let (row_type, returns_rows) =
             (row_type(fields, &execution.connection.catalog()), is_query || !fields.is_empty());
@@ -75,14 +75,14 @@ impl RowReader {
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Typed>> {
         loop {
             while self.batch.as_ref().is_none_or(|batch| self.taken == batch.rows) {
-                let Some(batch) = Box::pin(self.cursor.next(execution)).await? else {
+                let Some(batch) = boxed(self.cursor.next(execution)).await? else {
                     self.cursor.passed.add(None);
                     return Ok(None);
                 };
                 self.set_batch(batch);
             }
             self.taken += 1;
-            if self.cursor.locked.is_none() || Box::pin(self.is_unchanged(execution)).await? {
+            if self.cursor.locked.is_none() || boxed(self.is_unchanged(execution)).await? {
                 self.cursor.passed.add(Some(1));
                 return Ok(self.batch.as_ref().map(|batch| Typed::row(self.row_type, row_of(batch, self.taken - 1))));
             }
@@ -134,7 +134,7 @@ impl RowReader {
 
     /// Runs it to its end, and gives the number of rows that it has returned or changed.
     pub async fn finish(self, execution: &mut Execution<'_>) -> Result<u64> {
-        Ok(Box::pin(self.cursor.finish(execution)).await?.rows)
+        Ok(boxed(self.cursor.finish(execution)).await?.rows)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The functions of sequences as a session sees them: privileges, `currval` and `lastval`.
 
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
+    base::{boxed::boxed, sqlstate::SqlState, value::Value},
     catalog::{
         Object, Privileges, TEMPORARY_SCHEMA,
         sequence::{Sequence, SequenceValue},
@@ -32,7 +32,7 @@ impl SessionSequences {
                     Some(value) => value,
                     None if sequence.schema == TEMPORARY_SCHEMA => next_temporary(connection, &sequence)?,
                     // Boxed: every value would have to have room for a transaction.
-                    None => match Box::pin(next_values(connection, sequence, is_for_multi, wanted)).await? {
+                    None => match boxed(next_values(connection, sequence, is_for_multi, wanted)).await? {
                         Run { first, count: 1, .. } => first,
                         run => {
                             self.remember((oid, run.last()), true, || connection.catalog());
@@ -58,7 +58,7 @@ impl SessionSequences {
                 let new = SequenceValue { last_value: value, is_called };
                 match sequence.schema {
                     TEMPORARY_SCHEMA => connection.temporary.counters.set_value(&sequence, new),
-                    _ => Box::pin(set_value(connection, sequence, new)).await?,
+                    _ => boxed(set_value(connection, sequence, new)).await?,
                 }
                 if is_called {
                     self.remember((oid, value), false, || connection.catalog());

@@ -11,7 +11,7 @@ use super::{
     values::{Typed, is_row, is_shapeless, result_of},
 };
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
+    base::{boxed::boxed, sqlstate::SqlState, value::Value},
     coordinator::execution::{
         held_rows::before_effect,
         nested::{ALL_ROWS, with_stack},
@@ -37,11 +37,11 @@ pub enum Flow {
 
 pub async fn run_block(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
     for slot in &block.declared {
-        Box::pin(frame.declare(*slot)).await?;
+        boxed(frame.declare(*slot)).await?;
     }
     let flow = match block.handlers.is_empty() {
         true => run_steps(frame, &block.body).await?,
-        false => Box::pin(errors::run_guarded(frame, block)).await?,
+        false => boxed(errors::run_guarded(frame, block)).await?,
     };
     Ok(match flow {
         Flow::Leave { label: label @ Some(_), .. } if label == block.label => Flow::Next,
@@ -131,8 +131,8 @@ async fn run_rare_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow>
     }
     match action {
         Action::Assign { .. } | Action::Choose { .. } | Action::Leave { .. } | Action::Null => {}
-        Action::Block(block) => return Box::pin(run_block(frame, block)).await,
-        Action::Loop { label, kind, body } => return Box::pin(run_loop(frame, label, kind, body)).await,
+        Action::Block(block) => return boxed(run_block(frame, block)).await,
+        Action::Loop { label, kind, body } => return boxed(run_loop(frame, label, kind, body)).await,
         Action::Return(None) => return Ok(Flow::Return(None)),
         Action::Return(Some(value)) => return Ok(Flow::Return(Some(result(frame, value).await?))),
         Action::ReturnNext(None) => {
@@ -143,34 +143,34 @@ async fn run_rare_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow>
             let row = result(frame, value).await?;
             frame.rows.push_value(row).await?;
         }
-        Action::ReturnQuery(rows) => Box::pin(return_query(frame, rows)).await?,
-        Action::Raise(raise) => Box::pin(errors::raise(frame, raise)).await?,
+        Action::ReturnQuery(rows) => boxed(return_query(frame, rows)).await?,
+        Action::Raise(raise) => boxed(errors::raise(frame, raise)).await?,
         Action::RaiseAgain => return Err(errors::raise_again(frame)),
-        Action::Assert { condition, message } => Box::pin(errors::assert(frame, condition, message.as_ref())).await?,
+        Action::Assert { condition, message } => boxed(errors::assert(frame, condition, message.as_ref())).await?,
         Action::Perform(query) => {
             frame.row_count =
-                Box::pin(async { frame.open_static(query).await?.finish(&mut frame.execution).await }).await?;
+                boxed(async { frame.open_static(query).await?.finish(&mut frame.execution).await }).await?;
             frame.set_found(frame.row_count > 0);
         }
         Action::Run { rows, into, is_strict } => {
             if let (Rows::Static(sql), []) = (rows, &into[..])
                 && inserts::is_due(frame)
-                && Box::pin(inserts::hold(frame, sql)).await?
+                && boxed(inserts::hold(frame, sql)).await?
             {
                 frame.row_count = 1;
                 frame.set_found(true);
             } else {
-                Box::pin(run_statement(frame, rows, into, *is_strict)).await?;
+                boxed(run_statement(frame, rows, into, *is_strict)).await?;
             }
         }
-        Action::Call { call, arguments } => Box::pin(call_procedure(frame, call, arguments)).await?,
-        Action::Diagnostics(items) => Box::pin(errors::diagnostics(frame, items)).await?,
+        Action::Call { call, arguments } => boxed(call_procedure(frame, call, arguments)).await?,
+        Action::Diagnostics(items) => boxed(errors::diagnostics(frame, items)).await?,
         Action::Open { cursor, arguments, rows } => {
-            Box::pin(cursors::open(frame, *cursor, arguments, rows.as_ref())).await?
+            boxed(cursors::open(frame, *cursor, arguments, rows.as_ref())).await?
         }
-        Action::Fetch { cursor, into } => Box::pin(cursors::fetch(frame, *cursor, into)).await?,
+        Action::Fetch { cursor, into } => boxed(cursors::fetch(frame, *cursor, into)).await?,
         Action::Close(cursor) => cursors::close(frame, *cursor)?,
-        Action::EndTransaction { commits, chains } => Box::pin(transactions::end(frame, *commits, *chains)).await?,
+        Action::EndTransaction { commits, chains } => boxed(transactions::end(frame, *commits, *chains)).await?,
     }
     Ok(Flow::Next)
 }
@@ -199,7 +199,7 @@ async fn result(frame: &mut Frame<'_>, value: &Sql) -> Result<Value> {
     let message = match is_row(to) && !fits {
         true if !is_row(typed.data_type) => "cannot return non-composite value from function returning composite type",
         true if !typed.has_width_of(to, &context) => "returned record type does not match expected record type",
-        _ => return Box::pin(into_result(frame.routines, &mut frame.execution, (routine, to), typed, &context)).await,
+        _ => return boxed(into_result(frame.routines, &mut frame.execution, (routine, to), typed, &context)).await,
     };
     Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
 }

@@ -3,6 +3,7 @@
 
 use super::{Session, prepared::Prepared};
 use crate::{
+    base::boxed::boxed,
     error::{Error, Result},
     sql::{
         plan::{Body, MultiUse},
@@ -23,7 +24,7 @@ pub(super) async fn before_statement(session: &mut Session, prepared: &Prepared)
     if gives_locks_back || !session.connection.granted.is_pending() {
         return Ok(());
     }
-    Box::pin(follow(session, false, false)).await
+    boxed(follow(session, false, false)).await
 }
 
 /// Follows a client's statement. With `is_unseen` the client has received nothing of it, and an error makes it run again.
@@ -35,7 +36,7 @@ pub(super) async fn after_statement(session: &mut Session, is_unseen: bool) -> R
     let may_run_again = is_unseen && can_be_undone(session);
     let is_last = state.last_in_batch && session.connection.transaction.as_ref().is_none_or(|open| !open.explicit);
     // Boxed: every statement would have to have room for it.
-    Box::pin(follow(session, may_run_again, is_last)).await
+    boxed(follow(session, may_run_again, is_last)).await
 }
 
 /// The error for a change that has failed. It is stale if another attempt may succeed.

@@ -17,7 +17,7 @@ use super::{
     utility::is_in_block,
 };
 use crate::{
-    base::{batch::Batch, limits, sqlstate::SqlState, types::DataType, value::Value},
+    base::{batch::Batch, boxed::boxed, limits, sqlstate::SqlState, types::DataType, value::Value},
     coordinator::{
         dml::copy_lock::hold_tables,
         execution::{
@@ -145,12 +145,12 @@ async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec
     session.connection.open_transaction();
     let locks_later = locks_on_fetch(&prepared.plan().last(), &session.connection);
     if locks_rows(&prepared.plan().last()) && !locks_later {
-        Box::pin(run::start(session, prepared.clone(), values)).await?;
+        boxed(run::start(session, prepared.clone(), values)).await?;
         return Ok(std::mem::replace(&mut session.run, Run::None));
     }
     session.connection.start_statement();
     let statement = match locks_later {
-        true => Box::pin(hold_tables(&mut session.execution(), prepared.plan(), &values)).await?,
+        true => boxed(hold_tables(&mut session.execution(), prepared.plan(), &values)).await?,
         false => current_plan(&mut session.execution(), prepared.plan(), &values).await?,
     };
     let context = statement_context(&mut session.execution(), &statement, values).await?;
@@ -230,7 +230,7 @@ async fn scrolled(session: &mut Session, name: &str, travel: Travel, fetches: bo
         let rows = if fetches { scroll.copy(passed, is_backward, &session.connection).await? } else { Kept::default() };
         Ok::<_, Error>((count, rows))
     };
-    let passed = Box::pin(going).await;
+    let passed = boxed(going).await;
     if let Some(portal) = session.portals.get_mut(name) {
         portal.failed |= passed.is_err();
         portal.scroll = Some(scroll);
@@ -265,7 +265,7 @@ async fn next_unchanged(session: &mut Session, fetching: &mut Fetching, rows_max
     };
     while let Some(batch) = next_rows(session, fetching, rows_max).await? {
         let read = batch.rows;
-        let kept = Box::pin(without_changed_rows(&mut session.execution(), &current, batch)).await;
+        let kept = boxed(without_changed_rows(&mut session.execution(), &current, batch)).await;
         if let Some(portal) = session.portals.get_mut(&fetching.cursor) {
             portal.failed |= kept.is_err();
         }
@@ -356,7 +356,7 @@ async fn go_forward(session: &mut Session, name: &str, travel: Travel) -> Result
         }
     };
     let mut fetching = Fetching { cursor: name.to_string(), left: skipped, given: 0 };
-    while Box::pin(next_of_cursor(session, &mut fetching, usize::MAX)).await?.is_some() {}
+    while boxed(next_of_cursor(session, &mut fetching, usize::MAX)).await?.is_some() {}
     Ok(Fetching { left, given: 0, ..fetching })
 }
 

@@ -2,6 +2,7 @@
 
 use super::{Session, cursor::read_ahead, own_writes};
 use crate::{
+    base::boxed::boxed,
     coordinator::{ddl::temporary, dml::run_deferred},
     error::Result,
 };
@@ -14,7 +15,7 @@ pub(super) async fn commit(session: &mut Session) -> Result<()> {
         || session.portals.newly_held().next().is_some()
     {
         // Boxed: every commit would have to have room for it.
-        return Box::pin(finish_and_commit(session)).await;
+        return boxed(finish_and_commit(session)).await;
     }
     session.portals.clear();
     session.connection.commit().await

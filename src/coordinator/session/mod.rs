@@ -30,6 +30,7 @@ use super::vacuum;
 use crate::{
     base::{
         batch::Column,
+        boxed::boxed,
         hash::HashMap,
         limits,
         sqlstate::SqlState,
@@ -375,11 +376,11 @@ impl Session {
         }
         self.begin_running()?;
         // Boxed, here and below: every statement would have to have room for planning.
-        Box::pin(statements::planned(self, name)).await
+        boxed(statements::planned(self, name)).await
     }
 
     /// Runs work on behalf of the next statement, such as reading its parameters, under the statement's timeout.
-    pub(crate) async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.begin_running()?;
         self.connection.preemptible().run(work).await
     }
@@ -425,7 +426,7 @@ impl Session {
         }
         self.portals.insert(portal, Portal::new(prepared, values, memory));
         if begins_now {
-            return Box::pin(begin_portal(self, portal)).await;
+            return boxed(begin_portal(self, portal)).await;
         }
         self.deferred_portal = Some(portal_name(portal));
         Ok(())
@@ -435,7 +436,7 @@ impl Session {
     async fn begin_deferred_portal(&mut self, next: &str) -> Result<()> {
         let has_failed = self.connection.transaction.as_ref().is_some_and(|open| open.failed);
         match self.deferred_portal.take() {
-            Some(deferred) if deferred != next && !has_failed => Box::pin(begin_portal(self, &deferred)).await,
+            Some(deferred) if deferred != next && !has_failed => boxed(begin_portal(self, &deferred)).await,
             _ => Ok(()),
         }
     }
@@ -471,7 +472,7 @@ impl Session {
             self.running_portal = Some(portal_name(portal));
             activity::note_resume(self, &prepared);
             if own_writes::has_deferred(self) {
-                Box::pin(own_writes::send_deferred(self)).await?;
+                boxed(own_writes::send_deferred(self)).await?;
             }
             return Ok(Started::Rows(prepared.shared_fields()));
         }

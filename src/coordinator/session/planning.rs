@@ -2,6 +2,7 @@
 
 use super::{Session, prepared::Prepared};
 use crate::{
+    base::boxed::boxed,
     coordinator::{
         execution::plan::CachedPlan,
         state::plan_cache::{PlanHit, PlanKey, SharedPlan},
@@ -20,9 +21,9 @@ pub(super) async fn prepare(session: &mut Session, text: &str, oids: &[u32], fix
     let mut prepared = match key.as_ref().and_then(|key| cached(session, key, fixes_clock)) {
         Some(prepared) => accept(session, prepared.parsed()).map(|()| prepared)?,
         None => {
-            let parsed = Box::pin(session.parse_one(text)).await?;
+            let parsed = boxed(session.parse_one(text)).await?;
             accept(session, &parsed)?;
-            Box::pin(plan(session, key, parsed, oids, fixes_clock)).await?
+            boxed(plan(session, key, parsed, oids, fixes_clock)).await?
         }
     };
     prepared.declare(session, oids);
@@ -45,7 +46,7 @@ pub(super) async fn prepare_simple(session: &mut Session, parsed: &Parsed, is_al
         return Ok(prepared);
     }
     let key = if is_alone { PlanKey::of(&session.connection, parsed.script_text(), &[], false) } else { None };
-    Box::pin(plan(session, key, parsed.clone(), &[], false)).await
+    boxed(plan(session, key, parsed.clone(), &[], false)).await
 }
 
 /// Fails in a failed transaction, and sends the parser's notices. The binder raises none.

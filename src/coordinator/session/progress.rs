@@ -5,7 +5,11 @@ use super::{
     tag::Tag,
 };
 use crate::{
-    base::{batch::Batch, sqlstate::SqlState},
+    base::{
+        batch::Batch,
+        boxed::{Boxed, boxed},
+        sqlstate::SqlState,
+    },
     coordinator::{
         dml::copy::{CopyIn, abort_copy, feed_copy, finish_copy, next_of_copy},
         state::audit::AuditKind,
@@ -41,12 +45,12 @@ impl Session {
         }
         let left = match max_rows {
             0 => usize::MAX,
-            limit if self.rows_in_run >= limit => return Box::pin(self.suspend()).await,
+            limit if self.rows_in_run >= limit => return boxed(self.suspend()).await,
             limit => limit - self.rows_in_run,
         };
         let fetched = match self.fetch_next(left).await {
             Ok(fetched) => fetched,
-            Err(error) => return Err(Box::pin(own_writes::explain(self, error)).await),
+            Err(error) => return Err(boxed(own_writes::explain(self, error)).await),
         };
         if let Fetch::Batch(batch) = &fetched {
             self.rows_in_run += batch.rows;
@@ -81,14 +85,14 @@ impl Session {
                     Ok(Fetch::Batch(first))
                 }
             },
-            Run::Fetch(mut fetching) => match Box::pin(next_of_cursor(self, &mut fetching, left)).await? {
+            Run::Fetch(mut fetching) => match boxed(next_of_cursor(self, &mut fetching, left)).await? {
                 None => self.complete(fetching.tag()).await,
                 Some(batch) => {
                     self.run = Run::Fetch(fetching);
                     Ok(Fetch::Batch(batch))
                 }
             },
-            Run::CopyOut(mut copy) => match Box::pin(next_of_copy(&mut self.execution(), &mut copy)).await? {
+            Run::CopyOut(mut copy) => match boxed(next_of_copy(&mut self.execution(), &mut copy)).await? {
                 None => {
                     let tag = copy.tag().into();
                     self.complete(tag).await
@@ -163,7 +167,7 @@ impl Session {
     /// told of success.
     pub(super) async fn finish_command(&mut self) -> Result<()> {
         if !self.is_settled() {
-            Box::pin(self.settle()).await?;
+            boxed(self.settle()).await?;
         }
         if self.state.last_in_batch { self.end_batch().await } else { Ok(()) }
     }
@@ -187,7 +191,7 @@ impl Session {
         }
         let cursors = self.state.take_cursors();
         if !cursors.is_empty() {
-            Box::pin(super::returned::adopt(self, cursors)).await?;
+            boxed(super::returned::adopt(self, cursors)).await?;
         }
         Ok(())
     }
@@ -210,20 +214,24 @@ impl Session {
     }
 
     /// Takes a chunk of the stream, cut anywhere.
-    pub async fn copy_data(&mut self, bytes: &[u8]) -> Result<()> {
-        let copy = self.take_copy_in()?;
-        self.run = Run::CopyIn(feed_copy(&mut self.execution(), copy, bytes).await?);
-        Ok(())
+    pub fn copy_data<'a>(&'a mut self, bytes: &'a [u8]) -> Boxed<'a, Result<()>> {
+        boxed(async move {
+            let copy = self.take_copy_in()?;
+            self.run = Run::CopyIn(feed_copy(&mut self.execution(), copy, bytes).await?);
+            Ok(())
+        })
     }
 
     /// The stream has ended; gives the command tag.
-    pub async fn copy_done(&mut self) -> Result<Tag> {
-        let copy = self.take_copy_in()?;
-        let rows = finish_copy(&mut self.execution(), copy).await?;
-        self.finish_command().await?;
-        let tag = Tag::counted("COPY", rows);
-        self.count_end(&tag);
-        Ok(tag)
+    pub fn copy_done(&mut self) -> Boxed<'_, Result<Tag>> {
+        boxed(async move {
+            let copy = self.take_copy_in()?;
+            let rows = finish_copy(&mut self.execution(), copy).await?;
+            self.finish_command().await?;
+            let tag = Tag::counted("COPY", rows);
+            self.count_end(&tag);
+            Ok(tag)
+        })
     }
 
     /// The client gave up; gives the error to answer with.

@@ -3,7 +3,7 @@
 
 use super::{Session, activity, lookahead, prepared::Prepared, protocol::Started, run::Run, tag::Tag};
 use crate::{
-    base::{batch::Batch, value::Value},
+    base::{batch::Batch, boxed::boxed, value::Value},
     coordinator::execution::{
         catch_up::{current_plan, unchanged_plan, visible_plan},
         kept::Kept,
@@ -30,14 +30,14 @@ pub(super) async fn answer_or_plan(
     values: &[Value],
 ) -> Result<ControlFlow<Started, Arc<Statement>>> {
     if !session.state.ahead.queries.is_empty()
-        && let Some(started) = Box::pin(lookahead::answer(session, prepared, values)).await?
+        && let Some(started) = boxed(lookahead::answer(session, prepared, values)).await?
     {
         return Ok(ControlFlow::Break(started));
     }
     let mut is_noted = false;
     if prepared.is_query() && may_skip_oracle(&session.execution(), &prepared.plan().last()) {
         session.state.ahead.clear();
-        if let Some(started) = Box::pin(read_without_oracle(session, prepared, values)).await? {
+        if let Some(started) = boxed(read_without_oracle(session, prepared, values)).await? {
             return Ok(ControlFlow::Break(started));
         }
         is_noted = true;

@@ -11,7 +11,7 @@ use super::{
     Session, after_lock, own_writes, prepared::Prepared, protocol::Started, read::attempt_read, run::attempt_change,
 };
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
+    base::{boxed::boxed, sqlstate::SqlState, value::Value},
     coordinator::{
         execution::{
             Execution, READ_TRIES_MAX,
@@ -58,20 +58,20 @@ pub(super) async fn run_with_retries(
         let attempt = match retry.is_read {
             true => attempt_read(session, prepared, &statement, values_now, retry.restarts()).await,
             false if std::mem::take(&mut is_checked) => attempt_change(session, prepared, &statement, values_now).await,
-            false => Box::pin(plan_and_change(session, prepared, values_now)).await,
+            false => boxed(plan_and_change(session, prepared, values_now)).await,
         };
         let Err(error) = attempt else { return attempt };
         session.state.take_cursors();
-        let error = Box::pin(cause_of(session, error, retry.is_read)).await;
+        let error = boxed(cause_of(session, error, retry.is_read)).await;
         if session.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error) {
             return Err(error);
         }
         let is_stale = error.is_stale_catalog();
-        Box::pin(retry.recover(session, error)).await?;
+        boxed(retry.recover(session, error)).await?;
         session.state.ops.restart();
         session.connection.notices.truncate(notices);
         if is_stale {
-            statement = Box::pin(current_plan(&mut session.execution(), prepared.plan(), values)).await?;
+            statement = boxed(current_plan(&mut session.execution(), prepared.plan(), values)).await?;
         }
     }
 }

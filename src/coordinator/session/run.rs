@@ -16,7 +16,7 @@ use super::{
     write_ahead,
 };
 use crate::{
-    base::value::Value,
+    base::{boxed::boxed, value::Value},
     coordinator::{
         ddl::run_define_with,
         dml::{
@@ -64,7 +64,7 @@ pub enum Run {
 pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {
     forget_last_statement(session);
     if own_writes::has_deferred(session) && !prepared.parsed().ends_transaction() {
-        Box::pin(own_writes::send_deferred(session)).await?;
+        boxed(own_writes::send_deferred(session)).await?;
     }
     after_lock::before_statement(session, &prepared).await?;
     session.connection.start_statement();
@@ -74,21 +74,21 @@ pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut val
         return Ok(started);
     }
     if !prepared.user_types.is_empty() {
-        Box::pin(check_parameters(&mut session.execution(), &prepared.user_types, &values)).await?;
+        boxed(check_parameters(&mut session.execution(), &prepared.user_types, &values)).await?;
     }
     let mut statement = match read::answer_or_plan(session, &prepared, &values).await? {
         ControlFlow::Break(started) => return Ok(started),
         ControlFlow::Continue(statement) => statement,
     };
     if holds_tables(&statement, &session.connection) {
-        statement = Box::pin(hold_tables(&mut session.execution(), prepared.plan(), &values)).await?;
+        statement = boxed(hold_tables(&mut session.execution(), prepared.plan(), &values)).await?;
     }
     let is_read = match &statement.body {
         Body::Utility(Utility::Copy(copy)) if is_locking_copy(copy) => false,
         Body::Utility(utility) => return run_utility(session, utility, values, &prepared).await,
         // Boxed: every statement would have to have room for it, also on the stack.
         Body::Explain(explain) if !explain.shape.analyze => {
-            return Box::pin(start_explain(session, explain, values, &prepared)).await;
+            return boxed(start_explain(session, explain, values, &prepared)).await;
         }
         _ => read::only_reads(&prepared, &statement),
     };
@@ -115,16 +115,16 @@ pub(super) async fn attempt_change(
     values: Vec<Value>,
 ) -> Result<Started> {
     if let Body::Explain(explain) = &statement.body {
-        let started = Box::pin(start_explain(session, explain, values, prepared)).await?;
+        let started = boxed(start_explain(session, explain, values, prepared)).await?;
         return after_lock::after_statement(session, true).await.map(|()| started);
     }
     if let Body::Utility(Utility::Copy(copy)) = &statement.body {
-        return Box::pin(begin_copy(session, copy, values)).await;
+        return boxed(begin_copy(session, copy, values)).await;
     }
     let (tag, batches) = if let Body::Define(_) = &statement.body {
-        (Box::pin(run_define_with(&mut session.execution(), prepared.plan(), &values)).await?.into(), None)
+        (boxed(run_define_with(&mut session.execution(), prepared.plan(), &values)).await?.into(), None)
     } else if !statement.body.is_change() {
-        Box::pin(run_writing_query(session, prepared, statement, values)).await?
+        boxed(run_writing_query(session, prepared, statement, values)).await?
     } else {
         session.connection.check_writable(statement.body.command())?;
         let context = statement_context(&mut session.execution(), statement, values).await?;

@@ -5,7 +5,7 @@
 
 use super::{Session, activity::History, prepared::Prepared};
 use crate::{
-    base::{sqlstate::SqlState, text::Style, types::DataType},
+    base::{boxed::boxed, sqlstate::SqlState, text::Style, types::DataType},
     coordinator::{execution::plan::CachedPlan, state::session_memory::Cached},
     error::{Error, Result},
     sql::{execute::memory::Held, plan::Field},
@@ -104,7 +104,7 @@ pub(super) async fn planned(session: &mut Session, name: &str) -> Result<Rc<Prep
     session.check_not_failed(&parsed)?;
     let planning =
         CachedPlan::with_style(&session.connection, parsed, &definition.parameters, definition.style.clone());
-    let prepared = Prepared::again(session, Box::pin(planning).await?, definition)?;
+    let prepared = Prepared::again(session, boxed(planning).await?, definition)?;
     insert(session, name, prepared)
 }
 

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, Column},
+        boxed::boxed,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
@@ -47,7 +48,7 @@ pub(super) async fn run_utility(
             Ok(Started::Command(Tag::new(tag)))
         }
         Utility::Commit { chain } => commit_block(session, *chain).await,
-        _ => Box::pin(run_other(session, utility, values, prepared)).await,
+        _ => boxed(run_other(session, utility, values, prepared)).await,
     }
 }
 
@@ -76,7 +77,7 @@ async fn run_other(
         | Utility::Unlisten(_)
         | Utility::Notify { .. }
         | Utility::SetConstraints { .. }
-        | Utility::DiscardSequences => Box::pin(run_nestable(session, utility)).await?,
+        | Utility::DiscardSequences => boxed(run_nestable(session, utility)).await?,
         Utility::Show(name) => return show(session, name.as_deref(), prepared),
         Utility::ShowListing(listing) => return show_listing(session, listing, prepared),
         Utility::Copy(copy) => return run::begin_copy(session, copy, values).await,
@@ -87,7 +88,7 @@ async fn run_other(
         Utility::Execute { name, arguments, within } => {
             return execute_prepared(session, (name, within.as_deref()), arguments, values, prepared).await;
         }
-        Utility::Declare { .. } => Box::pin(declare_cursor(session, utility, values, prepared)).await?,
+        Utility::Declare { .. } => boxed(declare_cursor(session, utility, values, prepared)).await?,
         Utility::Fetch { name, travel, moves: false } => return start_fetch(session, name, *travel, prepared).await,
         Utility::Fetch { name, travel, moves: true } => {
             let moved = move_cursor(session, name, *travel).await?;
@@ -98,20 +99,20 @@ async fn run_other(
         Utility::Close(Some(name)) => close_cursor(session, name)?,
         Utility::Deallocate(None) => session.forget_statements(),
         Utility::Deallocate(Some(name)) => deallocate(session, name)?,
-        Utility::Discard => Box::pin(discard(session)).await?,
+        Utility::Discard => boxed(discard(session)).await?,
         Utility::Vacuum { .. } if session.connection.transaction.as_ref().is_some_and(|open| open.explicit) => {
             let message = "VACUUM cannot run inside a transaction block";
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         Utility::Accepted(tag) if tag.starts_with("DROP") => session.connection.check_writable(tag)?,
-        Utility::Accepted("DISCARD TEMP") => Box::pin(temporary::discard(&mut session.execution())).await?,
+        Utility::Accepted("DISCARD TEMP") => boxed(temporary::discard(&mut session.execution())).await?,
         Utility::Accepted(_) => {}
         // Boxed: every utility statement would have to have room for it.
         Utility::Vacuum { tables, analyze, verbose } => {
-            Box::pin(maintain(&mut session.execution(), tables, (true, *analyze), *verbose)).await?;
+            boxed(maintain(&mut session.execution(), tables, (true, *analyze), *verbose)).await?;
         }
         Utility::Analyze { tables, verbose } => {
-            Box::pin(maintain(&mut session.execution(), tables, (false, true), *verbose)).await?;
+            boxed(maintain(&mut session.execution(), tables, (false, true), *verbose)).await?;
         }
     }
     session.finish_command().await?;
@@ -325,7 +326,7 @@ async fn execute_prepared(
     parameters: Vec<Value>,
     execute: &Prepared,
 ) -> Result<Started> {
-    let mut prepared: Rc<Prepared> = Box::pin(super::statements::planned(session, name)).await?;
+    let mut prepared: Rc<Prepared> = boxed(super::statements::planned(session, name)).await?;
     // It could come back to itself, and nest without end.
     if matches!(prepared.plan().last().body, Body::Utility(Utility::Execute { .. })) {
         return Err(Error::unsupported("EXECUTE of a prepared EXECUTE"));
@@ -343,7 +344,7 @@ async fn execute_prepared(
         let parsed = session.parse_one(&format!("{before} {}\n{after}", prepared.parsed().text)).await?;
         let mut oids: Vec<u32> = prepared.parameters().iter().map(DataType::oid).collect();
         prepared.user_types.iter().for_each(|&(number, oid)| oids[number] = oid);
-        prepared = Rc::new(Box::pin(Prepared::new(session, parsed, &oids)).await?);
+        prepared = Rc::new(boxed(Prepared::new(session, parsed, &oids)).await?);
     } else {
         execute.check_fields(prepared.fields())?;
     }
@@ -356,7 +357,7 @@ async fn execute_prepared(
     let context = session.execution().context(parameters);
     let values = session.execution().evaluate(|| argument_values(arguments, &prepared, &context)).await?;
     session.execution().apply_effects().await?;
-    Box::pin(run::start(session, prepared, values)).await
+    boxed(run::start(session, prepared, values)).await
 }
 
 /// The arguments of EXECUTE in the types of the parameters.

@@ -13,7 +13,7 @@ use super::{
     tag::Tag,
 };
 use crate::{
-    base::value::Value,
+    base::{boxed::boxed, value::Value},
     coordinator::{
         dml::{
             batch::{BatchOutcome, is_batchable, run_batch, takes_batches},
@@ -147,7 +147,7 @@ pub(super) async fn answer(
     values: &[Value],
 ) -> Result<Option<Started>> {
     if session.writes.done.is_empty() {
-        Box::pin(run(session, prepared, values)).await?;
+        boxed(run(session, prepared, values)).await?;
     }
     let Some((ran, statement, result)) = session.writes.done.pop_front() else {
         session.connection.start_statement();
@@ -164,7 +164,7 @@ pub(super) async fn answer(
     let (rows, batches) = match result {
         BatchResult::Changed(returned) => changed_one(&statement, returned),
         BatchResult::Row(row) => {
-            let row = Box::pin(result_of_row(&mut session.execution(), &statement, values, row)).await?;
+            let row = boxed(result_of_row(&mut session.execution(), &statement, values, row)).await?;
             let budget = session.connection.core.shard.scratch().budget();
             if row.rows == 0 { (0, Kept::default()) } else { (1, Kept::for_client(row, budget)?) }
         }
@@ -186,7 +186,7 @@ async fn run(session: &mut Session, first: &Rc<Prepared>, values: &[Value]) -> R
     let (prepared, others): (Vec<_>, Vec<_>) = std::mem::take(&mut session.writes.expected).into_iter().unzip();
     let statement = match unchanged_plan(&mut session.execution(), first.plan()) {
         Some(statement) => statement,
-        None => Box::pin(current_plan(&mut session.execution(), first.plan(), values)).await?,
+        None => boxed(current_plan(&mut session.execution(), first.plan(), values)).await?,
     };
     // It may wait for a lock, and other sessions must see which statement does.
     activity::note_resume(session, first);

@@ -14,7 +14,7 @@ use super::{
     transaction::SessionTransaction,
 };
 use crate::{
-    base::{features::Feature, lock_mode::LockMode, sqlstate::SqlState},
+    base::{boxed::boxed, features::Feature, lock_mode::LockMode, sqlstate::SqlState},
     env::{Task, TaskClass},
     error::{Error, Result},
     kv::{self, AdvisoryKey, Kv, LockTarget},
@@ -120,11 +120,11 @@ impl AdvisoryLocks {
         self.note_holder();
         if let Some(owner) = self.owner.take_if(|_| self.held.is_empty()) {
             let Owner { kv, .. } = *owner;
-            return Box::pin(kv.rollback()).await;
+            return boxed(kv.rollback()).await;
         }
         let Some(owner) = &self.owner else { return };
         for statement in statements {
-            if let Err(error) = Box::pin(owner.kv.release_statement(statement)).await {
+            if let Err(error) = boxed(owner.kv.release_statement(statement)).await {
                 tracing::warn!(%error, "an advisory lock may stay until its session has released all others");
             }
         }
@@ -172,7 +172,7 @@ impl Connection {
     pub(super) async fn restore_session_locks(&mut self, before: &SessionLocks) -> Result<()> {
         for lock in before.keys() {
             if !self.advisory.held.contains_key(lock) {
-                Box::pin(self.lock_advisory(*lock, true, true)).await?;
+                boxed(self.lock_advisory(*lock, true, true)).await?;
             }
         }
         for (lock, held) in &mut self.advisory.held {

@@ -3,6 +3,7 @@
 
 use super::{advisory::SessionLocks, connection::Connection, drawn::DrawnValues, settings::SettingValues};
 use crate::{
+    base::boxed::boxed,
     error::Result,
     kv::{CatalogChange, Mark},
 };
@@ -43,7 +44,7 @@ impl Checkpoint {
         if let Some(open) = &mut connection.transaction
             && open.kv.has_defined_since(self.mark)
         {
-            Box::pin(open.kv.undo_definitions(self.mark, self.catalog.clone())).await?;
+            boxed(open.kv.undo_definitions(self.mark, self.catalog.clone())).await?;
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{ColumnId, DatabaseId, RoleId, StorageId, TableId},
         sqlstate::SqlState,
@@ -298,7 +299,7 @@ impl Connection {
     pub async fn begin_definition(&mut self, access: CatalogAccess) -> Result<()> {
         let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
         let is_first = self.catalog_change().is_none();
-        Box::pin(CatalogLocks(&mut self.open_transaction().kv).begin(access, timeout, cancel.requested())).await?;
+        boxed(CatalogLocks(&mut self.open_transaction().kv).begin(access, timeout, cancel.requested())).await?;
         if let Some(change) = self.catalog_change().filter(|_| is_first && self.temporary.has_catalog()) {
             let own = self.temporary.over(change.base.clone());
             *self.catalog_mut()? = change.current.with_overlay_of(&own);
@@ -389,7 +390,7 @@ impl Connection {
             Ok(())
         };
         // Boxed: every statement would have to have room for it.
-        Box::pin(self.cancel.race(refreshing)).await
+        boxed(self.cancel.race(refreshing)).await
     }
 
     /// A duplicate key by its constraint as this transaction knows it; the shards' catalogs do not know one that it has made.
@@ -592,6 +593,6 @@ impl Preemptible {
     /// The same for work that evaluates only `expressions`. Columns, literals and parameters need no fiber.
     pub async fn run_for<T>(&self, expressions: &[Expr], work: impl FnOnce() -> Result<T>) -> Result<T> {
         let is_leaf = |expr: &Expr| matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. });
-        if expressions.iter().all(is_leaf) { work() } else { Box::pin(self.run(work)).await }
+        if expressions.iter().all(is_leaf) { work() } else { boxed(self.run(work)).await }
     }
 }

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         merge::{Change, Mutation},
         modes::Conflict,
         sqlstate::SqlState,
@@ -178,7 +179,7 @@ impl DeferredWrites {
         if copies.is_empty() || sent.is_ok() && !is_skipped {
             return sent;
         }
-        Box::pin(kv.control().try_refresh_catalog()).await;
+        boxed(kv.control().try_refresh_catalog()).await;
         copies.retain(|(table, _)| kv.router().catalog().is_gone(table.storage));
         let Some(name) = copies.first().map(|(table, _)| format!("\"{}\"", table.name)) else { return sent };
         let records = copies.into_iter().flat_map(|(_, records)| records).collect();

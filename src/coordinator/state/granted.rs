@@ -16,7 +16,7 @@ use super::{
     statement_locks::{LockId, StatementLocks},
 };
 use crate::{
-    base::{ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
+    base::{boxed::boxed, ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
     error::{Effect, Error, Result},
     kv::{AfterLock, CatalogChange, FullScans, Level, Mark, WatchedReads},
     txn::stale_snapshot,
@@ -180,7 +180,7 @@ impl Connection {
     /// Fails as stale if the running statement has read outdated rows after a lock, and earlier statements have read none.
     pub async fn check_reads_after_lock(&mut self) -> Result<()> {
         match self.transaction.as_mut().and_then(|open| open.kv.take_watched_reads()) {
-            Some(watched) => Box::pin(self.check_watched(watched, self.granted.guards_any_table)).await,
+            Some(watched) => boxed(self.check_watched(watched, self.granted.guards_any_table)).await,
             None => Ok(()),
         }
     }

@@ -4,7 +4,7 @@ use super::{
     connection::Connection, notifications::Action, replica_constraints::Tightened, transaction::SessionTransaction,
 };
 use crate::{
-    base::{features::Feature, ids::TableId},
+    base::{boxed::boxed, features::Feature, ids::TableId},
     catalog::{Object, Privileges},
     error::{Effect, Result},
     kv::Level,
@@ -78,7 +78,7 @@ impl Connection {
     pub async fn release_advisory_since_savepoint(&mut self) {
         let since = self.transaction.as_ref().map_or(0, SessionTransaction::undoable_from);
         if self.advisory.is_in_use() {
-            Box::pin(self.advisory.release_since(since)).await;
+            boxed(self.advisory.release_since(since)).await;
         }
         self.granted.note_release(since);
         self.temporary.undo_since(since);
@@ -124,7 +124,7 @@ impl Connection {
         }
         if self.transaction.is_some() && !self.has_only_rows_pending() {
             // Boxed: every commit would have to have room for it.
-            return Box::pin(self.commit_mixed()).await;
+            return boxed(self.commit_mixed()).await;
         }
         let Some(committing) = self.transaction.take().map(|open| open.kv.commit()) else { return Ok(()) };
         let committed = committing.await;
@@ -146,7 +146,7 @@ impl Connection {
         if checked.is_ok() && self.catalog_change().is_some() {
             let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
             let mut locks = crate::kv::CatalogLocks(&mut self.open_transaction().kv);
-            checked = Box::pin(locks.before_commit(timeout, cancel.requested())).await;
+            checked = boxed(locks.before_commit(timeout, cancel.requested())).await;
         }
         if checked.is_ok() && has_written && core.shard.router().leaders_can_change() {
             checked = self.advisory.check().await;
@@ -184,7 +184,7 @@ impl Connection {
         committed?;
         let mut outcome = deferred.send(core.shard.kv()).await;
         for table in tightened.unwrap_or_default() {
-            outcome = outcome.and(Box::pin(table.confirm(core.shard.kv())).await);
+            outcome = outcome.and(boxed(table.confirm(core.shard.kv())).await);
         }
         outcome
     }

@@ -3,6 +3,7 @@
 use super::connection::Connection;
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::TableId,
         limits::LOCKS_BEFORE_CHANGE_MAX,
@@ -48,7 +49,7 @@ impl Connection {
                 Err(error)
                     if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED && request.waits && !request.is_covered =>
                 {
-                    Box::pin(open.kv.lock_table(table.id, timeout, cancel.requested())).await?;
+                    boxed(open.kv.lock_table(table.id, timeout, cancel.requested())).await?;
                 }
                 states => break states?,
             }
@@ -71,7 +72,7 @@ impl Connection {
         match cancel.race(open.kv.lock_rows_in_order(vec![used], keys, request, timeout)).await {
             Err(error) if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED && !is_covered => {
                 open.locks_before_change = LOCKS_BEFORE_CHANGE_MAX;
-                Box::pin(self.lock_before_change(table, keys, mode)).await
+                boxed(self.lock_before_change(table, keys, mode)).await
             }
             locked => locked.map(|()| open.locks_before_change += keys.len()),
         }
@@ -112,7 +113,7 @@ impl Connection {
     /// For a schema change: waits until no other transaction has written to the table or locked it; they then wait for this one.
     pub async fn lock_table(&mut self, table: TableId) -> Result<()> {
         // Boxed: every schema change would have to have room for it.
-        Box::pin(self.lock_table_in(table, LockMode::AccessExclusive, LockWait::Wait)).await
+        boxed(self.lock_table_in(table, LockMode::AccessExclusive, LockWait::Wait)).await
     }
 
     /// Locks a table until the transaction ends. The lock of its name excludes other such locks. Writers take none, so a mode that

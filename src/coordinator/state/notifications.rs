@@ -1,7 +1,7 @@
 //! LISTEN and NOTIFY in a session. Both take effect when their transaction commits; `kv/notifications.rs` carries the notifications.
 
 use crate::{
-    base::{ids::DatabaseId, sqlstate::SqlState, value::Value},
+    base::{boxed::boxed, ids::DatabaseId, sqlstate::SqlState, value::Value},
     error::{Error, Result},
     fragment::scratch::{RowStore, SpillLimits},
     rpc::calls::Notification,
@@ -140,7 +140,7 @@ impl Listening {
             }
         }
         self.held.change(self.channels.len() * CHANNEL_BYTES);
-        let problem = match Box::pin(self.send(&mut log.notifications)).await {
+        let problem = match boxed(self.send(&mut log.notifications)).await {
             Ok(true) => return None,
             Ok(false) => "a node has not confirmed its notifications".to_owned(),
             Err(error) => format!("not all of its notifications were sent: {}", error.message()),

@@ -6,7 +6,7 @@
 
 use super::{connection::Connection, deferred::DeferredWrites, replicas::for_client};
 use crate::{
-    base::{ids::TabletId, key, merge, modes::Quorum, sqlstate::SqlState},
+    base::{boxed::boxed, ids::TabletId, key, merge, modes::Quorum, sqlstate::SqlState},
     catalog::{Catalog, RowRules, Table},
     cluster::proto::Proto,
     error::{Effect, Error, Result},
@@ -69,7 +69,7 @@ async fn check_rows(kv: &Kv, constraints: &Constraints<'_>, own: &DeferredWrites
         }
         match checked {
             // A partition has moved.
-            Err(error) if error.is_retryable() => Box::pin(retry.after(kv, error)).await?,
+            Err(error) if error.is_retryable() => boxed(retry.after(kv, error)).await?,
             checked => return checked.map_err(needs_all_replicas),
         }
     }

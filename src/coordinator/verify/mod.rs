@@ -27,6 +27,7 @@ pub use finding::{Finding, FindingKind};
 use super::{partitions::TableName, state::shared::Core};
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{IndexId, TableId},
         sqlstate::SqlState,
@@ -96,7 +97,7 @@ pub(super) async fn step(core: &Rc<Core>, scope: &VerifyScope, cursor: Option<&s
             step.cursor = Some(cursor.encode()?);
             break;
         }
-        let outcome = Box::pin(check_twice(core, &mut basis, &unit, &mut cursor.gaps)).await;
+        let outcome = boxed(check_twice(core, &mut basis, &unit, &mut cursor.gaps)).await;
         step.findings.append(&mut cursor.gaps.notes);
         match outcome {
             Ok(Some(checked)) => {
@@ -147,14 +148,14 @@ async fn check_twice(core: &Rc<Core>, basis: &mut Basis, unit: &Unit, gaps: &mut
 
 async fn check_page(core: &Rc<Core>, basis: &Basis, unit: &Unit, gaps: &mut Gaps) -> Result<Checked> {
     let mut checked = match &unit.part {
-        Some(part) if part.table.is_multi() => Box::pin(multi::check_page(core, basis, unit, part, gaps)).await?,
+        Some(part) if part.table.is_multi() => boxed(multi::check_page(core, basis, unit, part, gaps)).await?,
         part => {
             let source = Source::Leaders(basis);
             let page = source.page(unit, unit.keys.clone()).await?;
             let mut checked = Checked::of(&page);
-            Box::pin(replicas::compare(basis, unit, &page, gaps, &mut checked)).await?;
+            boxed(replicas::compare(basis, unit, &page, gaps, &mut checked)).await?;
             if let Some(part) = part {
-                Box::pin(Checker::check(core, source, part, &page, &mut checked)).await?;
+                boxed(Checker::check(core, source, part, &page, &mut checked)).await?;
             }
             checked
         }

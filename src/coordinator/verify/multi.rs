@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, Seat},
         merge,
         sqlstate::SqlState,
@@ -47,7 +48,7 @@ pub(super) async fn check_page(
             let page = source.page(unit, unit.keys.clone()).await?;
             Checker::check(core, source, part, &page, &mut checked).await.map(|()| page)
         };
-        match Box::pin(checking).await {
+        match boxed(checking).await {
             Ok(page) => pages.push((seat, page)),
             Err(error) => gaps.give_up(&basis.router, (unit.tablet, seat), error)?,
         }

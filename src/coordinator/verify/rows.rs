@@ -10,7 +10,7 @@ use super::{
     source::{Page, Source},
 };
 use crate::{
-    base::{batch::Batch, key, merge, types::DataType, value::Value},
+    base::{batch::Batch, boxed::boxed, key, merge, types::DataType, value::Value},
     catalog::{Catalog, Index, Object, Table},
     coordinator::{
         ddl::{backfill::is_transient, duplicates::show_row},
@@ -101,8 +101,8 @@ impl<'a> Checker<'a> {
         let (mut checker, mut timer) = (Checker::open(core, source, part)?, Timer::default());
         timer.start(core.shard.env(), &checker.connection.cancel, PAGE_TIME_MAX);
         let outcome = match part.table.index(part.index) {
-            Some(index) => Box::pin(checker.check_index(index, Side::Entries(page), checked)).await,
-            None => Box::pin(checker.check_rows(page, checked)).await,
+            Some(index) => boxed(checker.check_index(index, Side::Entries(page), checked)).await,
+            None => boxed(checker.check_rows(page, checked)).await,
         };
         checker.connection.roll_back().await;
         outcome
@@ -168,14 +168,14 @@ impl<'a> Checker<'a> {
     /// A routine may have computed the entries under the stored settings, as writers usually do, or under those of the build. The
     /// page is judged by the settings that fit it better.
     async fn check_index(&mut self, index: &Index, side: Side<'_>, checked: &mut Checked) -> Result<()> {
-        let mut best = Box::pin(self.check_side(index, side, checked)).await?;
+        let mut best = boxed(self.check_side(index, side, checked)).await?;
         if !best.faults.is_empty() && calls_routines(index) && index.zone_rules.is_some() {
             let settings = self.connection.settings.values();
             for (name, value) in recorded_settings(index) {
                 self.connection.set(&name, Some(&value), false, true)?;
             }
             self.renew_context();
-            let second = Box::pin(self.check_side(index, side, checked)).await?;
+            let second = boxed(self.check_side(index, side, checked)).await?;
             self.connection.settings.restore(&settings);
             self.renew_context();
             best = std::cmp::min_by_key(best, second, |it| {

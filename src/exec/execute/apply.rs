@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-pub(crate) struct Apply {
+pub struct Apply {
     input: Box<Operator>,
     stages: Vec<Stage>,
     /// Over the input's columns and, behind them, those of the stages.

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-pub(crate) struct Generate {
+pub struct Generate {
     generator: Generator,
     types: Vec<DataType>,
     /// `None` before the arguments are evaluated.

@@ -24,7 +24,7 @@ use std::borrow::Cow;
 
 const _: () = assert!(MISSING == NONE);
 
-pub(crate) type HashJoin = Join<Chains>;
+pub type HashJoin = Join<Chains>;
 
 /// The right rows of each key, found by hash.
 pub(crate) struct Chains {

@@ -14,10 +14,10 @@ use crate::{
     },
 };
 
-pub(crate) type LoopJoin = Join<All>;
+pub type LoopJoin = Join<All>;
 
 /// Every right row is a candidate of every left one.
-pub(crate) struct All;
+pub struct All;
 
 impl LoopJoin {
     pub fn new(

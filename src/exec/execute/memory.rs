@@ -64,35 +64,35 @@ impl Budget {
     }
 
     /// The same for rows on their way to a client, or from one.
-    pub(crate) fn hold_result(&self, bytes: usize) -> Held {
+    pub fn hold_result(&self, bytes: usize) -> Held {
         let mut held = Held { budget: self.clone(), bytes: 0, is_result: true };
         held.change(bytes);
         held
     }
 
     /// Bytes of such rows now.
-    pub(crate) fn result_bytes(&self) -> usize {
+    pub fn result_bytes(&self) -> usize {
         self.0.results.get()
     }
 
     /// Whether so many results wait that queries should read ahead as little as they can.
-    pub(crate) fn has_many_results(&self) -> bool {
+    pub fn has_many_results(&self) -> bool {
         self.result_bytes() > self.0.limit / 4
     }
 
     /// Bytes at which a batch should end now.
-    pub(crate) fn batch_bytes(&self) -> usize {
+    pub fn batch_bytes(&self) -> usize {
         if self.has_many_results() { SHORT_BATCH_BYTES } else { BATCH_BYTES }
     }
 
     /// Bytes that a fragment may be ahead of its reader now.
-    pub(crate) fn window_bytes(&self) -> usize {
+    pub fn window_bytes(&self) -> usize {
         if self.has_many_results() { SHORT_BATCH_BYTES / 2 } else { FRAGMENT_WINDOW_BYTES }
     }
 
     /// 53200 if the results of others leave no room for a statement that holds `own_bytes` of them. Its own never count
     /// against it, so that any stored row can be read.
-    pub(crate) fn check_results(&self, own_bytes: usize) -> Result<()> {
+    pub fn check_results(&self, own_bytes: usize) -> Result<()> {
         let (others, limit) = (self.result_bytes().saturating_sub(own_bytes), self.0.limit);
         let is_far_over = others.saturating_sub(limit) > limit / 4;
         let allowed_bytes = if is_far_over { SHORT_BATCH_BYTES } else { 12 * SHORT_BATCH_BYTES };
@@ -131,7 +131,7 @@ impl Budget {
 }
 
 /// The error for a query that is refused because too many results wait for their clients.
-pub(crate) fn too_many_results(detail: String) -> Error {
+pub fn too_many_results(detail: String) -> Error {
     Error::new(SqlState::OUT_OF_MEMORY, "out of memory for results")
         .with_detail(detail)
         .with_hint("Read or close open results and cursors, or give the node more memory (--memory).")
@@ -172,7 +172,7 @@ impl Drop for Held {
 
 /// What the operators of one executor hold.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub struct Memory {
     used: usize,
     limit: usize,
     /// What an operator may hold before it puts rows aside.

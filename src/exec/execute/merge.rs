@@ -70,7 +70,7 @@ impl Merge {
     }
 
     /// The same with a batch that ends at about so many bytes.
-    pub(crate) fn next_within(&mut self, batch_bytes: usize) -> Result<Step> {
+    pub fn next_within(&mut self, batch_bytes: usize) -> Result<Step> {
         for number in 0..self.streams.len() {
             if self.streams[number].current.is_some() {
                 continue;

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{error::Result, sql::plan::SortKey};
 
-pub(crate) struct MergeAppend {
+pub struct MergeAppend {
     inputs: Vec<Operator>,
     keys: Vec<SortKey>,
     /// `None` before the first step.

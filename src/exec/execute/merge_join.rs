@@ -29,7 +29,7 @@ use crate::{
 /// Work of comparing two keys, in the units of [`fiber::charge`].
 const COMPARISON_UNITS: usize = 10;
 
-pub(crate) struct MergeJoin {
+pub struct MergeJoin {
     left: SortedInput,
     right: SortedInput,
     residual: Option<Expr>,

@@ -14,7 +14,7 @@ use crate::{
     sql::expr::{Expr, project_at_once},
 };
 
-pub(crate) struct Project {
+pub struct Project {
     pub input: Box<Operator>,
     pub expressions: Vec<Expr>,
     pub portions: Portions,

@@ -29,7 +29,7 @@ use std::borrow::Cow;
 /// Blocks of a run that is being merged, and what is made of them, as shares of what an operator may hold.
 const BLOCKS_PER_RUN: usize = 4;
 
-pub(crate) struct Sort {
+pub struct Sort {
     input: Box<Operator>,
     keys: Vec<SortKey>,
     rows: Batch,

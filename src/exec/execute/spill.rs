@@ -40,7 +40,7 @@ pub enum Work {
 
 /// What operators want to have done, and what was done.
 #[derive(Debug, Default)]
-pub(crate) struct Spill {
+pub struct Spill {
     runs: u32,
     work: Vec<Work>,
     /// Bytes of `work`, and of what the driver is writing.
@@ -50,7 +50,7 @@ pub(crate) struct Spill {
 
 /// Batches outside of memory, to be read once in the order they were written.
 #[derive(Debug, Default)]
-pub(crate) struct Run {
+pub struct Run {
     /// Given when the first block is written.
     number: Option<u32>,
     written: u32,
@@ -60,7 +60,7 @@ pub(crate) struct Run {
 }
 
 /// What came of asking for the next batch of a run.
-pub(crate) enum Fetched {
+pub enum Fetched {
     Batch(Batch),
     /// The driver has to read first.
     Wait,

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-pub(crate) struct TopN {
+pub struct TopN {
     input: Box<Operator>,
     keys: Vec<SortKey>,
     limit: usize,

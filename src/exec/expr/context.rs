@@ -1,6 +1,5 @@
 //! What an expression may need beside its input rows.
 
-use super::registry::Entry;
 use crate::{
     base::{
         datetime::{UNIX_EPOCH_MICROS, Zone},
@@ -9,7 +8,6 @@ use crate::{
         limits,
         sqlstate::SqlState,
         text::Style,
-        types::TypeKind,
         value::Value,
         wall_clock,
     },
@@ -206,7 +204,7 @@ impl Context {
     }
 
     /// Whether evaluation has left warnings, setting changes or a sleep for the coordinator.
-    pub(crate) fn has_effects(&self) -> bool {
+    pub fn has_effects(&self) -> bool {
         let Effects { settings, warnings, sleep_micros, .. } = &*self.effects;
         sleep_micros.load(Ordering::Relaxed) > 0
             || !settings.lock().is_ok_and(|settings| settings.pending.is_empty())
@@ -215,7 +213,7 @@ impl Context {
 
     /// Readies a context without such effects for another statement, which sets the parameters, times, ids and limits.
     /// False if it holds anything else of its statement, or has copies.
-    pub(crate) fn clear(&mut self) -> bool {
+    pub fn clear(&mut self) -> bool {
         let Some(effects) = Arc::get_mut(&mut self.effects) else { return false };
         (self.parameters, *effects.draws.get_mut()) = (Vec::new(), 0);
         effects.subqueries.get_mut().is_ok_and(|values| values.is_empty())
@@ -239,13 +237,13 @@ impl Context {
     }
 
     /// The rows of a materialized WITH query or a work table that did not fit in memory.
-    pub(crate) fn spilled_rows_of(&self, number: usize) -> Option<SpilledRows> {
+    pub fn spilled_rows_of(&self, number: usize) -> Option<SpilledRows> {
         let shared = self.effects.spilled_rows.lock().unwrap_or_else(PoisonError::into_inner);
         self.spilled_rows.iter().chain(shared.iter()).find(|(of, _)| *of == number).map(|(_, rows)| rows.clone())
     }
 
     /// Shows the spilled rows of a subplan to all copies of this context.
-    pub(crate) fn share_spilled_rows(&self, number: usize) {
+    pub fn share_spilled_rows(&self, number: usize) {
         let own = self.spilled_rows.iter().filter(|(of, _)| *of == number).cloned();
         self.effects.spilled_rows.lock().unwrap_or_else(PoisonError::into_inner).extend(own);
     }
@@ -320,7 +318,7 @@ impl Context {
     }
 
     /// The value of a setting, with what this statement and its routines have done to it.
-    pub(in crate::sql) fn setting(&self, name: &str) -> Option<String> {
+    pub fn setting(&self, name: &str) -> Option<String> {
         let key = name.to_ascii_lowercase();
         self.changed_settings().values.get(&key).or_else(|| self.session.settings.get(&key)).cloned().or_else(|| {
             FOR_TOOLS.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.default_value().to_owned())

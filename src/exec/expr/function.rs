@@ -40,7 +40,7 @@ macro_rules! variants {
         impl Function {
             /// The entry with its signatures, properties and code.
             #[inline]
-            pub(crate) fn implementation(self) -> &'static Entry {
+            pub fn implementation(self) -> &'static Entry {
                 match self {
                     $(Function::$variant => &$entry,)*
                     Function::AmongRows { .. } => &arrays::AMONG_ROWS,
@@ -71,23 +71,23 @@ variants! {
 
 impl Function {
     /// The function of an [`overloaded`](registry::overloaded) entry that has no variant.
-    pub(crate) const fn of(entry: &'static Entry) -> Function {
+    pub const fn of(entry: &'static Entry) -> Function {
         Function::Registered(Registered(entry))
     }
 
     /// Whether it is the function of such an entry.
-    pub(crate) fn is(self, entry: &'static Entry) -> bool {
+    pub fn is(self, entry: &'static Entry) -> bool {
         self == Function::of(entry)
     }
 
     /// Its entry, unless it has a variant of its own.
     #[inline]
-    pub(crate) fn entry(self) -> Option<&'static Entry> {
+    pub fn entry(self) -> Option<&'static Entry> {
         if let Function::Registered(Registered(entry)) = self { Some(entry) } else { None }
     }
 
     /// Its signatures, if its entry is [`overloaded`](registry::overloaded).
-    pub(crate) fn overloads(self) -> impl Iterator<Item = Signature<Function>> {
+    pub fn overloads(self) -> impl Iterator<Item = Signature<Function>> {
         self.implementation().overloads.iter().map(move |overload| registry::with_function(overload, self))
     }
 
@@ -127,7 +127,7 @@ impl Function {
     }
 
     /// Whether it gives the size of a table or database.
-    pub(crate) fn reads_sizes(self) -> bool {
+    pub fn reads_sizes(self) -> bool {
         self.entry().is_some_and(|entry| entry.reads_sizes)
     }
 }

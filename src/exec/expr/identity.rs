@@ -8,7 +8,7 @@ const NODE_UNITS: usize = 30;
 
 impl Expr {
     /// Whether both compute the same in the same way. It stops at the first difference.
-    pub(crate) fn is_same(&self, other: &Expr) -> bool {
+    pub fn is_same(&self, other: &Expr) -> bool {
         fiber::charge(NODE_UNITS);
         if !same_node(self, other) {
             return false;
@@ -21,7 +21,7 @@ impl Expr {
 
 impl Aggregate {
     /// As [`Expr::is_same`].
-    pub(crate) fn is_same(&self, other: &Aggregate) -> bool {
+    pub fn is_same(&self, other: &Aggregate) -> bool {
         fiber::charge(NODE_UNITS);
         (self.function, self.distinct, self.data_type) == (other.function, other.distinct, other.data_type)
             && pairwise(&self.arguments, &other.arguments, Expr::is_same)

@@ -6,33 +6,30 @@
 
 pub mod aggregate;
 pub mod cast;
-pub(crate) mod collation_key;
-pub(crate) mod comparable;
+pub mod collation_key;
+pub mod comparable;
 pub mod context;
 pub mod convert;
 pub mod evaluate;
 pub mod function;
 pub mod functions;
-pub(crate) mod host;
+pub mod host;
 mod identity;
-pub(crate) mod kinds;
+pub mod kinds;
 pub mod operator;
-#[cfg(test)]
-mod random_tests;
 pub mod registry;
 pub mod resolve;
 pub mod system_catalog;
 #[cfg(test)]
 pub(crate) mod testing;
-#[cfg(test)]
-mod tests;
 
 pub use context::{Context, SessionFacts, SettingChange};
+pub use evaluate::is_too_much;
 pub use evaluate::{
     constant, evaluate, evaluate_borrowed, fold, narrow, predicate, predicate_at_once, project, project_at_once,
     select, select_at_once, volatility,
 };
-pub(crate) use evaluate::{float_overflow, is_too_much, out_of_range};
+pub(crate) use evaluate::{float_overflow, out_of_range};
 
 use crate::{
     base::{
@@ -161,7 +158,7 @@ pub enum Expr {
 }
 
 /// The error for an expression beyond [`EXPRESSION_DEPTH_MAX`](crate::base::limits::EXPRESSION_DEPTH_MAX).
-pub(crate) fn too_deep() -> Error {
+pub fn too_deep() -> Error {
     Error::new(SqlState::STATEMENT_TOO_COMPLEX, "expression is nested too deeply")
         .with_hint("Split the expression, or move parts of it into a subquery.")
 }
@@ -226,12 +223,12 @@ impl Expr {
 
     /// Whether it evaluates some of its parts only for the rows that earlier parts leave undecided, or names values for them.
     /// A part that can fail or has effects must not be evaluated apart from it.
-    pub(crate) fn controls_evaluation(&self) -> bool {
+    pub fn controls_evaluation(&self) -> bool {
         matches!(self, Expr::And(_) | Expr::Or(_) | Expr::Case { .. } | Expr::Coalesce { .. } | Expr::Let { .. })
     }
 
     /// Puts the values of an [`Expr::Let`] in place of the references to them in its body, which this is.
-    pub(crate) fn replace_locals(&mut self, values: &[Expr]) {
+    pub fn replace_locals(&mut self, values: &[Expr]) {
         let mut open = vec![self];
         while let Some(expr) = open.pop() {
             match expr {

@@ -90,15 +90,15 @@ const MODULES: &[&[Entry]] = &[
 ];
 
 /// Computes one value. A strict function gets no NULL.
-pub(crate) type ScalarKernel = fn(&Call<'_>, &[Value]) -> Result<Value>;
+pub type ScalarKernel = fn(&Call<'_>, &[Value]) -> Result<Value>;
 /// The rows of a table function: plain values if it has one column, else records.
-pub(crate) type Rows = Box<dyn Iterator<Item = Result<Value>>>;
+pub type Rows = Box<dyn Iterator<Item = Result<Value>>>;
 /// Starts a table function. A strict function gets no NULL, and has no rows for one.
 pub(crate) type TableKernel = fn(&Call<'_>, &[Value]) -> Result<Rows>;
 
 /// An aggregate whose state is a list of values, which starts empty.
 #[derive(Clone, Copy)]
-pub(crate) struct AggregateKernel {
+pub struct AggregateKernel {
     /// Adds one row's arguments to the state. It also gets NULLs.
     pub step: fn(&mut Vec<Value>, &[Value]) -> Result<()>,
     /// The result, of the given type.
@@ -107,7 +107,7 @@ pub(crate) struct AggregateKernel {
 
 /// The code of a function.
 #[derive(Clone, Copy)]
-pub(crate) enum Kernel {
+pub enum Kernel {
     Scalar(ScalarKernel),
     Table(TableKernel),
     Aggregate(AggregateKernel),
@@ -131,7 +131,7 @@ pub enum Kind {
 
 /// Where `pg_proc` or `pg_operator` lists a signature of an [`overloaded`] entry.
 #[derive(Clone, Copy)]
-pub(crate) struct Listing {
+pub struct Listing {
     kind: Kind,
     /// Its place among those of its kind. It decides the oid and the order of candidates, whichever file has the entry.
     number: u16,
@@ -139,7 +139,7 @@ pub(crate) struct Listing {
 
 /// A function or operator.
 #[derive(Clone, Copy)]
-pub(crate) struct Entry {
+pub struct Entry {
     pub signature: Signature<()>,
     pub kind: Kind,
     pub kernel: Kernel,
@@ -191,7 +191,7 @@ const fn entry(name: &'static str, arguments: &'static [Slot], result: Slot, kin
 }
 
 /// A strict, immutable function.
-pub(crate) const fn scalar(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
+pub const fn scalar(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
     entry(name, arguments, result, Kind::Scalar, Kernel::Scalar(run))
 }
 
@@ -202,11 +202,7 @@ pub(crate) const fn operator(name: &'static str, arguments: &'static [Slot], res
 
 /// A function with one kernel for all its signatures, which nodes and EXPLAIN know by `wire_name`. It is as volatile as the most
 /// volatile of them.
-pub(crate) const fn overloaded(
-    wire_name: &'static str,
-    overloads: &'static [Signature<Listing>],
-    run: ScalarKernel,
-) -> Entry {
+pub const fn overloaded(wire_name: &'static str, overloads: &'static [Signature<Listing>], run: ScalarKernel) -> Entry {
     let mut made = entry(wire_name, &[kinds::ANY], kinds::ANY, Kind::Overloaded, Kernel::Scalar(run));
     let mut rest = overloads;
     while let [first, others @ ..] = rest {
@@ -221,12 +217,7 @@ pub(crate) const fn overloaded(
 }
 
 /// A strict, immutable signature of an [`overloaded`] entry, with its number in `pg_proc`.
-pub(crate) const fn overload(
-    number: u16,
-    name: &'static str,
-    arguments: &'static [Slot],
-    result: Slot,
-) -> Signature<Listing> {
+pub const fn overload(number: u16, name: &'static str, arguments: &'static [Slot], result: Slot) -> Signature<Listing> {
     signature(name, Listing { kind: Kind::Scalar, number }, arguments, result)
 }
 
@@ -251,12 +242,12 @@ pub(crate) const fn internal_set(name: &'static str, run: TableKernel) -> Entry 
 }
 
 /// A strict, immutable function that returns a set of single values.
-pub(crate) const fn set_of(name: &'static str, arguments: &'static [Slot], result: Slot, run: TableKernel) -> Entry {
+pub const fn set_of(name: &'static str, arguments: &'static [Slot], result: Slot, run: TableKernel) -> Entry {
     entry(name, arguments, result, Kind::Table, Kernel::Table(run))
 }
 
 /// A strict, immutable function that returns a set of rows with named columns.
-pub(crate) const fn table(
+pub const fn table(
     name: &'static str,
     arguments: &'static [Slot],
     columns: &'static [(&'static str, Slot)],
@@ -380,11 +371,11 @@ impl Entry {
 
 /// A reference to an entry, as plans hold it. Nodes send each other its name and argument types.
 #[derive(Clone, Copy)]
-pub struct Registered(pub(crate) &'static Entry);
+pub struct Registered(pub &'static Entry);
 
 impl Registered {
     /// Its signature, for overload resolution.
-    pub(crate) fn signature<F>(self, function: F) -> Signature<F> {
+    pub fn signature<F>(self, function: F) -> Signature<F> {
         with_function(&self.0.signature, function)
     }
 
@@ -394,7 +385,7 @@ impl Registered {
 }
 
 /// Names an overload in messages between nodes, and in the stored privileges of built-in functions.
-pub(crate) fn key(name: &str, arguments: &'static [Slot]) -> String {
+pub fn key(name: &str, arguments: &'static [Slot]) -> String {
     format!("{name} {:?}", SlotNames(arguments))
 }
 
@@ -487,41 +478,41 @@ static BY_NAME: LazyLock<BTreeMap<&'static str, Vec<Registered>>> = LazyLock::ne
 });
 
 /// The function of an [`overloaded`] entry.
-pub(crate) fn by_wire_name(name: &str) -> Option<Function> {
+pub fn by_wire_name(name: &str) -> Option<Function> {
     BY_WIRE_NAME.get(name).copied()
 }
 
 /// The signatures of one kind that the [`overloaded`] entries have, by number.
-pub(crate) fn numbered(kind: Kind) -> impl Iterator<Item = &'static Signature<Function>> {
+pub fn numbered(kind: Kind) -> impl Iterator<Item = &'static Signature<Function>> {
     let of_kind = NUMBERED.iter().filter(move |(listing, _)| listing.kind == kind).map(|(_, signature)| signature);
     of_kind.filter(|signature| signature.name != REPLACED_OVERLOAD)
 }
 
 /// All entries with a single signature, by name.
-pub(crate) fn entries() -> impl Iterator<Item = Registered> {
+pub fn entries() -> impl Iterator<Item = Registered> {
     BY_NAME.values().flatten().copied()
 }
 
 /// Those of one name, of all kinds.
-pub(crate) fn named(name: &str) -> impl Iterator<Item = Registered> + use<> {
+pub fn named(name: &str) -> impl Iterator<Item = Registered> + use<> {
     BY_NAME.get(name).map_or(&[][..], Vec::as_slice).iter().copied()
 }
 
 /// The overloads of a name that are of one kind.
-pub(crate) fn candidates(name: &str, kind: Kind) -> impl Iterator<Item = Signature<Function>> + use<> {
+pub fn candidates(name: &str, kind: Kind) -> impl Iterator<Item = Signature<Function>> + use<> {
     let all = CANDIDATES.get(name).map_or(&[][..], Vec::as_slice);
     all.iter().filter(move |found| found.0 == kind).map(|found| found.1)
 }
 
 /// The entry that was made with [`internal`].
-pub(crate) fn find_internal(name: &str) -> Result<Function> {
+pub fn find_internal(name: &str) -> Result<Function> {
     let found = named(name).find(|found| found.0.kind == Kind::Internal);
     found.map(Function::Registered).ok_or_else(|| Error::internal(format!("there is no internal function {name}")))
 }
 
 /// What the system catalog shows of a function or operator.
 #[derive(Clone, Copy)]
-pub(crate) struct Definition {
+pub struct Definition {
     pub signature: Signature<()>,
     pub kind: Kind,
     pub columns: &'static [(&'static str, Slot)],
@@ -529,7 +520,7 @@ pub(crate) struct Definition {
 }
 
 /// Every overload that SQL can name, in a fixed order.
-pub(crate) fn definitions() -> impl Iterator<Item = Definition> {
+pub fn definitions() -> impl Iterator<Item = Definition> {
     fn plain<F>(signature: &Signature<F>, kind: Kind) -> Definition {
         Definition { signature: with_function(signature, ()), kind, columns: &[], extension: None }
     }

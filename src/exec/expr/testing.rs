@@ -3,14 +3,14 @@
 //! `name(arguments)`, `left operator right`, `operator operand`, `type 'literal'`, `'literal'::type`, `NULL::type`,
 //! parentheses. Every operand's type is written down, so nothing needs a binder but the tables of this module.
 
-use super::{Expr, convert, function, operator};
 use crate::{
     base::{
         text,
         types::{DataType, TypeKind},
         value::Value,
     },
-    error::{Error, Result},
+    error::Result,
+    sql::expr::{Context, Expr, convert, function, operator},
 };
 
 /// An expression from its text. Literals are read at once, so a malformed one is an error here.
@@ -23,22 +23,8 @@ pub(crate) fn parse(text: &str) -> Result<Expr> {
     }
 }
 
-/// What a client would see: the text form, `NULL`, or `ERROR` with its code.
-pub(crate) fn shown(result: Result<Value>, data_type: DataType) -> String {
-    match result {
-        Ok(Value::Null) => "NULL".to_owned(),
-        Ok(value) => convert::to_text(&value, data_type, &super::Context::default()),
-        Err(error) => failure(&error),
-    }
-}
-
-/// An error as the golden files have it.
-pub(crate) fn failure(error: &Error) -> String {
-    format!("ERROR {}: {}", error.state(), error.message())
-}
-
 /// The same expression over columns: each literal becomes a column of a batch. Returns the literals in order.
-pub(crate) fn literals_to_columns(expr: &mut Expr, literals: &mut Vec<(Value, DataType)>) {
+pub fn literals_to_columns(expr: &mut Expr, literals: &mut Vec<(Value, DataType)>) {
     if let Expr::Literal { value, data_type } = expr {
         literals.push((value.clone(), *data_type));
         *expr = Expr::Column { position: literals.len() - 1, data_type: *data_type };
@@ -99,7 +85,7 @@ impl<'a> Parser<'a> {
                 && let Expr::Literal { value, data_type } = operand.as_ref()
                 && data_type.kind == TypeKind::Unknown
             {
-                let value = convert::convert(value, *data_type, to, true, &super::Context::default())?;
+                let value = convert::convert(value, *data_type, to, true, &Context::default())?;
                 expr = Expr::Literal { value, data_type: to };
             }
         }

@@ -11,7 +11,7 @@
 
 pub(crate) mod json;
 pub(crate) mod lexemes;
-pub(crate) mod matcher;
+pub mod matcher;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -126,7 +126,7 @@ fn write_token(place: usize, item: &[u8], is_prefix: bool, token: &mut Vec<u8>) 
 }
 
 /// A token as the first column of a key.
-pub(crate) fn key_column(token: &[u8]) -> Vec<u8> {
+pub fn key_column(token: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; 2 * token.len() + 3];
     let length = key::write_bytes(token, &mut bytes);
     bytes.truncate(length);

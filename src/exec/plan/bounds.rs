@@ -5,7 +5,7 @@ use crate::sql::expr::Expr;
 
 impl Bound {
     /// Its expressions, with those of the bounds in it.
-    pub(crate) fn values(&self) -> Vec<&Expr> {
+    pub fn values(&self) -> Vec<&Expr> {
         match self {
             Bound::Equal(value) | Bound::Search(value) => vec![value],
             Bound::In(values) => values.iter().collect(),
@@ -18,7 +18,7 @@ impl Bound {
     }
 
     /// The same, to be changed.
-    pub(crate) fn values_mut(&mut self) -> Vec<&mut Expr> {
+    pub fn values_mut(&mut self) -> Vec<&mut Expr> {
         match self {
             Bound::Equal(value) | Bound::Search(value) => vec![value],
             Bound::In(values) => values.iter_mut().collect(),
@@ -45,7 +45,7 @@ pub fn fixed_columns(bounds: &[Bound]) -> usize {
 }
 
 /// The same bounds, or none for a skip scan, which goes through the whole index.
-pub(crate) fn unskipped(bounds: &[Bound]) -> &[Bound] {
+pub fn unskipped(bounds: &[Bound]) -> &[Bound] {
     if let [Bound::Skip { .. }] = bounds { &[] } else { bounds }
 }
 

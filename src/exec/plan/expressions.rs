@@ -38,24 +38,24 @@ fn descend<T>(step: impl FnOnce() -> T) -> T {
 }
 
 /// Nodes in an expression.
-pub(crate) fn size(expr: &Expr) -> usize {
+pub fn size(expr: &Expr) -> usize {
     let mut nodes = 0;
     walk(expr, &mut |_| nodes += 1);
     nodes
 }
 
 /// Nodes on the longest path from an expression to a leaf.
-pub(crate) fn depth(expr: &Expr) -> usize {
+pub fn depth(expr: &Expr) -> usize {
     1 + expr.children().into_iter().map(|child| descend(|| depth(child))).max().unwrap_or(0)
 }
 
 /// Whether an expression must be evaluated where it stands, once for each row.
-pub(crate) fn is_volatile(expr: &Expr) -> bool {
+pub fn is_volatile(expr: &Expr) -> bool {
     volatility(expr) == Volatility::Volatile
 }
 
 /// Whether an expression calls a volatile function. Unlike [`is_volatile`], a correlated subquery does not count.
-pub(crate) fn calls_volatile(expr: &Expr) -> bool {
+pub fn calls_volatile(expr: &Expr) -> bool {
     any(expr, &|part| match part {
         Expr::Call { function, .. } => function::volatility(*function) == Volatility::Volatile,
         _ => false,
@@ -71,17 +71,17 @@ pub fn needs_coordinator(expr: &Expr) -> bool {
 }
 
 /// Whether it is an anonymous row whose fields do not compare as their bytes do.
-pub(crate) fn has_typed_order(data_type: DataType) -> bool {
+pub fn has_typed_order(data_type: DataType) -> bool {
     matches!(Order::uncollated(data_type), Order::Fields { .. })
 }
 
 /// Whether an expression may compare such rows.
-pub(crate) fn compares_typed_rows(expr: &Expr) -> bool {
+pub fn compares_typed_rows(expr: &Expr) -> bool {
     any(expr, &|part| part.children().into_iter().filter(|child| has_typed_order(child.data_type())).count() > 1)
 }
 
 /// Calls of volatile functions of the coordinator, whose effects outlast the statement.
-pub(crate) fn effects(expr: &Expr) -> usize {
+pub fn effects(expr: &Expr) -> usize {
     let mut count = 0;
     walk(expr, &mut |part| {
         if let Expr::Call { function, .. } = part {
@@ -93,7 +93,7 @@ pub(crate) fn effects(expr: &Expr) -> usize {
 }
 
 /// Those of them that change a setting.
-pub(crate) fn setting_changes(expr: &Expr) -> usize {
+pub fn setting_changes(expr: &Expr) -> usize {
     let mut count = 0;
     walk(expr, &mut |part| {
         count += usize::from(matches!(part, Expr::Call { function, .. } if function.changes_settings()))
@@ -149,7 +149,7 @@ impl RoutineCalls {
 }
 
 /// The first slot from which on some expressions read none. A plan with only these expressions may be given values there.
-pub(crate) fn free_slot<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> usize {
+pub fn free_slot<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> usize {
     let mut free = 0;
     for expr in expressions {
         walk(expr, &mut |part| {
@@ -258,6 +258,6 @@ pub fn column(position: usize, data_type: DataType) -> Expr {
 }
 
 /// All columns of an input of these types, in order.
-pub(crate) fn columns(types: impl IntoIterator<Item = DataType>) -> Vec<Expr> {
+pub fn columns(types: impl IntoIterator<Item = DataType>) -> Vec<Expr> {
     types.into_iter().enumerate().map(|(position, data_type)| column(position, data_type)).collect()
 }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The scan that a fragment is, perhaps with a projection, if it gives the same rows each time that it reads a snapshot.
-pub(crate) fn repeatable_scan(fragment: &Node) -> Option<&Scan> {
+pub fn repeatable_scan(fragment: &Node) -> Option<&Scan> {
     let (below, expressions) = match fragment {
         Node::Project { input, expressions } => (&**input, &expressions[..]),
         other => (other, &[][..]),
@@ -24,7 +24,7 @@ pub(crate) fn repeatable_scan(fragment: &Node) -> Option<&Scan> {
 }
 
 /// A marked copy of a fragment that takes the first rows of a scan in the order of its keys; `None` for any other.
-pub(crate) fn marked(fragment: &Node) -> Option<Node> {
+pub fn marked(fragment: &Node) -> Option<Node> {
     let Node::Limit { input, limit: limit @ Some(_), offset: None } = fragment else { return None };
     repeatable_scan(input).filter(|scan| !scan.bounds.iter().any(|bound| matches!(bound, Bound::Search(_))))?;
     let zero = Expr::Literal { value: Value::Int8(0), data_type: DataType::of(TypeKind::Int8) };
@@ -32,7 +32,7 @@ pub(crate) fn marked(fragment: &Node) -> Option<Node> {
 }
 
 /// How many of the rows that pass the filter of its scan a recorded read depends on.
-pub(crate) fn rows_used(recorded: &Node, context: &Context) -> usize {
+pub fn rows_used(recorded: &Node, context: &Context) -> usize {
     let Node::Limit { input, limit: Some(limit), offset: Some(Expr::Literal { value: Value::Int8(0), .. }) } = recorded
     else {
         return usize::MAX;

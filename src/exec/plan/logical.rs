@@ -21,7 +21,7 @@ use std::sync::Arc;
 const WHOLE_PLAN_STACK_BYTES: usize = if cfg!(debug_assertions) { 12 << 20 } else { 3 << 20 };
 
 /// Runs work that clones or drops whole plans, from within another recursion.
-pub(crate) fn with_plan_stack<T>(work: impl FnOnce() -> T) -> T {
+pub fn with_plan_stack<T>(work: impl FnOnce() -> T) -> T {
     fiber::with_stack(WHOLE_PLAN_STACK_BYTES, 2 * WHOLE_PLAN_STACK_BYTES, work)
 }
 
@@ -144,7 +144,7 @@ impl Logical {
     }
 
     /// What it reads from, to be changed.
-    pub(crate) fn inputs_mut(&mut self) -> Vec<&mut Logical> {
+    pub fn inputs_mut(&mut self) -> Vec<&mut Logical> {
         match self {
             Logical::Scan { .. } | Logical::Virtual { .. } | Logical::Values { .. } | Logical::Generate { .. } => {
                 Vec::new()
@@ -192,7 +192,7 @@ impl Logical {
     }
 
     /// The same, to be changed.
-    pub(crate) fn expressions_mut(&mut self) -> Vec<&mut Expr> {
+    pub fn expressions_mut(&mut self) -> Vec<&mut Expr> {
         match self {
             Logical::Scan { filter: list, .. }
             | Logical::Filter { predicate: list, .. }
@@ -221,7 +221,7 @@ impl Logical {
     }
 
     /// This operator and those below in preorder, each with its level from 1.
-    pub(crate) fn operators(&self) -> impl Iterator<Item = (&Logical, usize)> {
+    pub fn operators(&self) -> impl Iterator<Item = (&Logical, usize)> {
         let mut pending = vec![(self, 1)];
         std::iter::from_fn(move || {
             let (operator, level) = pending.pop()?;
@@ -232,17 +232,17 @@ impl Logical {
     }
 
     /// Calls `visit` for this operator and those below.
-    pub(crate) fn each_operator(&self, visit: &mut dyn FnMut(&Logical)) {
+    pub fn each_operator(&self, visit: &mut dyn FnMut(&Logical)) {
         self.operators().for_each(|(operator, _)| visit(operator));
     }
 
     /// Operators on the longest path from this one to a leaf.
-    pub(crate) fn depth(&self) -> usize {
+    pub fn depth(&self) -> usize {
         self.operators().map(|(_, level)| level).max().unwrap_or(1)
     }
 
     /// A clone, with the stack that it needs.
-    pub(crate) fn copy(&self) -> Logical {
+    pub fn copy(&self) -> Logical {
         with_plan_stack(|| self.clone())
     }
 
@@ -257,7 +257,7 @@ impl Logical {
     }
 
     /// Whether it calls a user's set-returning routine.
-    pub(crate) fn calls_set_routine(&self) -> bool {
+    pub fn calls_set_routine(&self) -> bool {
         self.operators().any(|(operator, _)| {
             let Logical::Sequential { operation, .. } = operator else { return false };
             matches!(&**operation, Operation::SetFunctions(functions) if functions.has_routine())
@@ -265,7 +265,7 @@ impl Logical {
     }
 
     /// Whether it calls a user's set-returning routine for each row of something else.
-    pub(crate) fn repeats_set_routine(&self) -> bool {
+    pub fn repeats_set_routine(&self) -> bool {
         let is_slot = |part: &Expr| matches!(part, Expr::Subplan { .. });
         self.operators().any(|(operator, _)| {
             let Logical::Sequential { input, operation } = operator else { return false };
@@ -350,12 +350,12 @@ impl Logical {
     }
 
     /// The same rows behind an optimization fence: no condition moves into the plan, and no expression out of it.
-    pub(crate) fn fenced(self) -> Logical {
+    pub fn fenced(self) -> Logical {
         Logical::Limit { input: Box::new(self), limit: None, offset: None }
     }
 
     /// The scan whose rows a table's policies filter. Any other plan stands for itself.
-    pub(crate) fn below_policies(&self) -> &Logical {
+    pub fn below_policies(&self) -> &Logical {
         let Logical::Barrier { input, .. } = self else { return self };
         let mut plan = &**input;
         while let Logical::Filter { input, .. } = plan {
@@ -365,7 +365,7 @@ impl Logical {
     }
 
     /// The same, to be changed.
-    pub(crate) fn below_policies_mut(&mut self) -> &mut Logical {
+    pub fn below_policies_mut(&mut self) -> &mut Logical {
         let Logical::Barrier { input, .. } = self else { return self };
         let mut plan = &mut **input;
         while let Logical::Filter { input, .. } = plan {

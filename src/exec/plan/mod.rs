@@ -6,12 +6,12 @@ mod dml;
 pub mod estimate;
 pub mod exchange;
 pub mod expressions;
-pub(crate) mod first_rows;
+pub mod first_rows;
 pub mod logical;
-pub(crate) mod search;
+pub mod search;
 pub mod statistics;
 pub mod window;
-pub(crate) mod write;
+pub mod write;
 
 pub use dml::{ChangeFound, ConflictUpdate, Delete, Insert, OnConflict, PointRead, Update};
 

@@ -24,7 +24,7 @@ use std::{
 };
 
 /// Longer rows and results take the general plan, which accounts for their memory and yields.
-pub(super) const VALUE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
 
 static NO_SESSION: LazyLock<Context> = LazyLock::new(Context::default);
 
@@ -71,7 +71,7 @@ impl Results {
     }
 
     /// The values of RETURNING; `None` if a constraint is violated.
-    pub(super) fn of(&self, scope: Scope<'_>) -> Option<Vec<Value>> {
+    pub fn of(&self, scope: Scope<'_>) -> Option<Vec<Value>> {
         self.check(scope)?;
         scope.values(&self.returning).filter(|values| is_short(values))
     }

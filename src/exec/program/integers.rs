@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The type of an expression, if [`value`] can compute all its parts.
-pub(super) fn kind_of(expr: &Expr) -> Option<TypeKind> {
+pub fn kind_of(expr: &Expr) -> Option<TypeKind> {
     (!any(expr, &|part| !is_supported(part))).then(|| expr.data_type().kind)
 }
 
@@ -35,7 +35,7 @@ fn is_supported(part: &Expr) -> bool {
 
 /// The value of an expression of that type.
 #[inline]
-pub(super) fn value(expr: &Expr, kind: TypeKind, row: &[Value]) -> Option<Value> {
+pub fn value(expr: &Expr, kind: TypeKind, row: &[Value]) -> Option<Value> {
     let word = word(expr, row)?;
     if kind == TypeKind::Bool { Some(Value::Bool(word != 0)) } else { integer_of(kind, word) }
 }

@@ -21,7 +21,7 @@ use crate::{
 
 /// What an expression can name.
 #[derive(Clone, Copy)]
-pub(super) struct Scope<'a> {
+pub struct Scope<'a> {
     /// The first columns.
     pub row: &'a [Value],
     /// The columns after those.
@@ -30,17 +30,17 @@ pub(super) struct Scope<'a> {
 }
 
 /// Runs work that must not wait, and gives up if it takes longer than a task may run at a time.
-pub(super) fn in_one_slice<T>(work: impl FnOnce() -> Option<T>) -> Option<T> {
+pub fn in_one_slice<T>(work: impl FnOnce() -> Option<T>) -> Option<T> {
     Fiber::new(work).ok()?.resume()?
 }
 
 /// Whether an expression only names a value.
-pub(super) fn is_leaf(expr: &Expr) -> bool {
+pub fn is_leaf(expr: &Expr) -> bool {
     matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. })
 }
 
 /// The values of plain expressions that name no column.
-pub(super) fn constants(expressions: &[Expr], context: &Context) -> Option<Vec<Value>> {
+pub fn constants(expressions: &[Expr], context: &Context) -> Option<Vec<Value>> {
     let evaluate = || Scope { row: &[], arguments: &[], context }.values(expressions);
     if expressions.iter().all(is_leaf) { evaluate() } else { in_one_slice(evaluate) }
 }
@@ -135,7 +135,7 @@ impl Scope<'_> {
 }
 
 /// Whether [`Scope`] evaluates this part of an expression as the general evaluator does.
-pub(super) fn is_supported(part: &Expr) -> bool {
+pub fn is_supported(part: &Expr) -> bool {
     let parts = part.children();
     let is_known = match part {
         // Without unwinding, a call that takes long cannot be abandoned.

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Fails unless there can be a setting of this name that a session may change; gives the name as it is kept.
-pub(crate) fn check_changeable(name: &str) -> Result<String> {
+pub fn check_changeable(name: &str) -> Result<String> {
     check_length(name)?;
     let name = canonical(name);
     let is_identifier = |part: &str| {
@@ -41,7 +41,7 @@ pub(crate) fn check_changeable(name: &str) -> Result<String> {
 }
 
 /// Fails with 42501 if only a superuser may change a setting.
-pub(crate) fn check_permitted(name: &str, is_superuser: bool) -> Result<()> {
+pub fn check_permitted(name: &str, is_superuser: bool) -> Result<()> {
     let restricted = ["session_replication_role", "temp_file_limit", REQUIRE_TLS];
     if is_superuser || !restricted.iter().any(|it| it.eq_ignore_ascii_case(name)) {
         return Ok(());
@@ -50,7 +50,7 @@ pub(crate) fn check_permitted(name: &str, is_superuser: bool) -> Result<()> {
 }
 
 /// As [`check_permitted`], for the value of one session. A setting that decides whether a client gets a session can only be stored.
-pub(crate) fn check_permitted_in_session(name: &str, is_superuser: bool) -> Result<()> {
+pub fn check_permitted_in_session(name: &str, is_superuser: bool) -> Result<()> {
     if name.eq_ignore_ascii_case(REQUIRE_TLS) {
         let message = format!("parameter \"{name}\" cannot be changed now");
         return Err(Error::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message)
@@ -68,7 +68,7 @@ fn check_length(text: &str) -> Result<()> {
 }
 
 /// The value as it is kept, or why not. `name` comes from [`check_changeable`]; `current` gives the session's present values.
-pub(crate) fn checked(name: &str, value: &str, current: &dyn Fn(&str) -> Option<String>) -> Result<String> {
+pub fn checked(name: &str, value: &str, current: &dyn Fn(&str) -> Option<String>) -> Result<String> {
     check_length(value)?;
     let Some(definition) = definition(name) else { return Ok(value.to_string()) };
     let out_of_range = |low: String, high: String| {
@@ -229,7 +229,7 @@ fn on_or_off(value: &str) -> Option<&'static str> {
 }
 
 /// The names in a value of `search_path`, folded unless they are quoted; `None` if it is not a list.
-pub(crate) fn schema_names(list: &str) -> Option<Vec<String>> {
+pub fn schema_names(list: &str) -> Option<Vec<String>> {
     let (mut found, mut rest) = (Vec::new(), list.trim_ascii());
     while !rest.is_empty() {
         let mut name = String::new();

@@ -7,7 +7,7 @@ use crate::{
 
 /// How a value is checked and shown.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Text, which some settings check in a way of their own.
     Text,
     /// on/off, true/false, yes/no, 1/0; shown as on or off.
@@ -40,10 +40,10 @@ pub(crate) enum Kind {
 }
 
 /// One setting as it is defined.
-pub(crate) struct Definition {
+pub struct Definition {
     pub name: &'static str,
     default: &'static str,
-    pub(crate) kind: Kind,
+    pub kind: Kind,
     /// Whether clients are told of changes (ParameterStatus).
     pub reported: bool,
 }
@@ -58,7 +58,7 @@ impl Definition {
 const TIMEZONE_VERSION: &str = "timezone_version";
 
 /// The stored setting with which the PostgreSQL port refuses unencrypted TCP connections.
-pub(crate) const REQUIRE_TLS: &str = "distdb.require_tls";
+pub const REQUIRE_TLS: &str = "distdb.require_tls";
 
 /// The range that Linux takes for the timers of TCP keepalive.
 const KEEPALIVE_TIME: Kind = Kind::Time { unit: "s", max: 32_767 };
@@ -79,7 +79,7 @@ const MESSAGE_LEVELS: &[&str] =
 const SERVER_VERSION: &str = "15.0 (distdb)";
 
 /// Every setting that has a name of its own; any name with a dot in it may be set too, unless it begins with `distdb.`.
-pub(crate) const DEFINITIONS: &[Definition] = &[
+pub const DEFINITIONS: &[Definition] = &[
     reported("DateStyle", "ISO, MDY", Kind::Text),
     reported("IntervalStyle", "postgres", Kind::Word(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"])),
     reported("TimeZone", "UTC", Kind::Text),
@@ -228,24 +228,24 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("xmloption", "content", Kind::Word(&["content", "document"])),
 ];
 
-pub(crate) fn definition(name: &str) -> Option<&'static Definition> {
+pub fn definition(name: &str) -> Option<&'static Definition> {
     DEFINITIONS.iter().chain(super::FOR_TOOLS).find(|definition| definition.name.eq_ignore_ascii_case(name))
 }
 
 /// Whether a node without the feature `integrity_checks` would refuse every session that has this setting stored.
-pub(crate) fn needs_upgraded_nodes(name: &str) -> bool {
+pub fn needs_upgraded_nodes(name: &str) -> bool {
     name.starts_with("tcp_") && !name.contains('.') || name == "transaction_timeout" || name == REQUIRE_TLS
 }
 
 /// The name as it is defined; names with a dot are lower case.
-pub(crate) fn canonical(name: &str) -> String {
+pub fn canonical(name: &str) -> String {
     match definition(name) {
         Some(definition) => definition.name.to_string(),
         None => name.to_ascii_lowercase(),
     }
 }
 
-pub(crate) fn unknown(name: &str) -> Error {
+pub fn unknown(name: &str) -> Error {
     let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""));
     // To compare takes as long as the names are together.
     let known = DEFINITIONS.iter().filter(|_| name.len() <= limits::IDENTIFIER_BYTES_MAX);

@@ -13,7 +13,7 @@ const DURATION: Kind = Kind::Fixed(&Kind::Duration);
 const SIZE: Kind = Kind::Fixed(&Kind::Size { least: -1 });
 const ONLY_OFF: Kind = Kind::Only(&["off"], &["on"]);
 
-pub(crate) const FOR_TOOLS: &[Definition] = &[
+pub const FOR_TOOLS: &[Definition] = &[
     setting("archive_command", "(disabled)", Kind::ReadOnly),
     setting("archive_timeout", "0", SECONDS),
     setting("autovacuum_analyze_scale_factor", "0.1", REAL),

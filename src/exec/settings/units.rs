@@ -1,7 +1,7 @@
 //! Settings with units, as PostgreSQL reads and shows them.
 
 /// Milliseconds.
-pub(crate) fn duration_millis(value: &str) -> Option<u64> {
+pub fn duration_millis(value: &str) -> Option<u64> {
     let value = value.trim();
     let digits = value.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(value.len());
     let number: f64 = value[..digits].parse().ok()?;
@@ -19,7 +19,7 @@ pub(crate) fn duration_millis(value: &str) -> Option<u64> {
 }
 
 /// A time in whole `unit`s; a bare number counts these.
-pub(crate) fn time_in(unit: &str, value: &str) -> Option<u64> {
+pub fn time_in(unit: &str, value: &str) -> Option<u64> {
     let is_bare = value.trim_end().ends_with(|last: char| last.is_ascii_digit());
     let millis = duration_millis(&format!("{value}{}", if is_bare { unit } else { "" }))?;
     Some((millis as f64 / duration_millis(&format!("1{unit}"))? as f64).round_ties_even() as u64)
@@ -38,7 +38,7 @@ pub(super) fn shown_duration(millis: u64) -> String {
 pub(super) const SIZE_UNITS: &str = "Valid units for this parameter are \"B\", \"kB\", \"MB\", \"GB\", and \"TB\".";
 
 /// Kibibytes; a number without a unit is one of these.
-pub(crate) fn size_kib(value: &str) -> Option<i64> {
+pub fn size_kib(value: &str) -> Option<i64> {
     let value = value.trim();
     let end = value.find(|character: char| !character.is_ascii_digit() && character != '-').unwrap_or(value.len());
     let number: i64 = value[..end].parse().ok()?;

@@ -52,7 +52,7 @@ fn first_format() -> u32 {
 
 /// The files of a core.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Core {
+pub struct Core {
     /// The folder of its tree.
     pub tree: PathBuf,
     /// As [`crate::storage::lsm::Image::manifest`] gives it, in base64.
@@ -63,7 +63,7 @@ pub(super) struct Core {
 
 /// See [`Piece`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct PieceOfLog {
+pub struct PieceOfLog {
     pub path: PathBuf,
     pub file_bytes: u64,
     pub used_bytes: u64,
@@ -172,10 +172,7 @@ fn gone() -> Error {
 }
 
 /// Has cores note what they have at one moment. They keep it until the senders are dropped.
-pub(super) async fn at_once(
-    shard: &Shard,
-    cores: impl Iterator<Item = ShardId>,
-) -> Result<(Vec<Core>, Vec<Sender<()>>)> {
+pub async fn at_once(shard: &Shard, cores: impl Iterator<Item = ShardId>) -> Result<(Vec<Core>, Vec<Sender<()>>)> {
     let (mut orders, mut reports) = (Vec::new(), Vec::new());
     for core in cores {
         let (order, ordered) = queue::bounded(1);

@@ -21,12 +21,13 @@
 //!
 //! Start at [`make()`] and [`restore()`].
 
-mod files;
-mod hold;
+#[doc(hidden)]
+pub mod files;
+#[doc(hidden)]
+pub mod hold;
 pub mod logical;
 mod make;
 mod restore;
-mod tests;
 
 pub use hold::Holds;
 pub use make::{Made, make};
@@ -65,7 +66,8 @@ struct Description {
 
 /// Which part of a log is in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct LogRange {
+#[doc(hidden)]
+pub struct LogRange {
     from: u64,
     end: u64,
 }

@@ -18,8 +18,8 @@ mod copy;
 mod engine;
 mod extended;
 mod handshake;
-pub(crate) mod input;
-pub(crate) mod message;
+pub mod input;
+pub mod message;
 mod output;
 mod pipeline;
 mod point_reads;
@@ -27,8 +27,8 @@ pub(crate) mod routine;
 mod sasl;
 mod serve;
 mod session;
-pub(crate) mod startup;
-pub(crate) mod values;
+pub mod startup;
+pub mod values;
 
 pub use serve::{Options, Server};
 

@@ -15,7 +15,7 @@ use std::{io, path::Path, sync::Arc, time::Duration};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Its name in the data folder.
-pub(crate) const FILE: &str = "CATALOG";
+pub const FILE: &str = "CATALOG";
 /// How soon a new catalog is stored.
 const POLL: Duration = Duration::from_millis(100);
 /// The pause after a failed write.
@@ -35,7 +35,7 @@ fn has_multi_tables(catalog: &Catalog) -> bool {
 }
 
 /// The stored catalog, if it is whole and has a multi-leader table.
-pub(crate) async fn read(env: &Env, folder: &Path) -> Option<Catalog> {
+pub async fn read(env: &Env, folder: &Path) -> Option<Catalog> {
     let path = folder.join(FILE);
     let bytes = env.read_file(&path).await.ok()??;
     let catalog = decode(&bytes);

@@ -8,6 +8,7 @@
 
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{NodeId, Seat, ShardId, TabletId},
         join::join_all,
@@ -99,7 +100,7 @@ impl CatalogSync {
         }
         if version > self.newest().version() {
             // This node has missed the push too.
-            self.newest().record(&Box::pin(load(system)).await?)?;
+            self.newest().record(&boxed(load(system)).await?)?;
         }
         self.delta_since(base).map(Some)
     }

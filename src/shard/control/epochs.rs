@@ -1,7 +1,7 @@
 //! The client of the timestamp oracle. All statements of a core that wait for an epoch share one request.
 
 use crate::{
-    base::{features::Feature, ids::ShardId, sqlstate::SqlState, time::Timestamp},
+    base::{boxed::boxed, features::Feature, ids::ShardId, sqlstate::SqlState, time::Timestamp},
     catalog,
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
@@ -144,7 +144,7 @@ impl Epochs {
     async fn request(&self) -> Result<calls::Epoch> {
         let (router, env) = (&self.router, self.router.env());
         if let Some(core) = self.relaying_core()
-            && let Some(catalog) = Box::pin(router.call_core(core, calls::RelayEpoch)).await?
+            && let Some(catalog) = boxed(router.call_core(core, calls::RelayEpoch)).await?
         {
             return Ok(calls::Epoch { at: router.tablets().clock().shared().handed(), catalog });
         }

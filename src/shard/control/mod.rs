@@ -27,7 +27,7 @@
 //! It does not know SQL, and does not touch user transactions.
 
 mod bootstrap;
-pub(crate) mod catalog_file;
+pub mod catalog_file;
 mod catalog_sync;
 mod compaction;
 pub(crate) mod disk_watch;
@@ -63,7 +63,10 @@ use self::{
     oracle::Oracle, ping::Pings, takeover::Takeover, topology::TopologyStore,
 };
 use crate::{
-    base::ids::TabletId,
+    base::{
+        boxed::{Boxed, boxed},
+        ids::TabletId,
+    },
     base::{
         ids::{NodeId, ShardId, StorageId},
         time::Timestamp,
@@ -167,19 +170,23 @@ impl Control {
     }
 
     /// The first core's part of a node's start: once all cores have recovered, it gives them the stored catalog and topology.
-    pub async fn start_node(&self) -> Result<()> {
-        let Inner { router, catalogs, epochs, topology, .. } = &*self.0;
-        for core in router.cores() {
-            router.call_core(core, calls::AwaitRecovery).await?;
-        }
-        let catalog = match router.network() {
-            Some(network) => unless_shut_down(router.env(), bootstrap::first_catalog(router, network, epochs)).await?,
-            None => {
-                topology.restore().await?;
-                catalogs.load_or_create().await?
+    pub fn start_node(&self) -> Boxed<'_, Result<()>> {
+        boxed(async move {
+            let Inner { router, catalogs, epochs, topology, .. } = &*self.0;
+            for core in router.cores() {
+                router.call_core(core, calls::AwaitRecovery).await?;
             }
-        };
-        catalogs.install_on_node(&catalog).await
+            let catalog = match router.network() {
+                Some(network) => {
+                    unless_shut_down(router.env(), bootstrap::first_catalog(router, network, epochs)).await?
+                }
+                None => {
+                    topology.restore().await?;
+                    catalogs.load_or_create().await?
+                }
+            };
+            catalogs.install_on_node(&catalog).await
+        })
     }
 
     /// Whether the node serves by its own copy of the catalog, and has not reached the system tablet since it started.
@@ -223,20 +230,20 @@ impl Control {
                 catalog_sync::stored_version(system).await.map(ControlReply::GetCatalogVersion)
             }
             ControlRequest::CloseTimestamp(call) => {
-                Box::pin(system.close_timestamp(call.at)).await.map(ControlReply::CloseTimestamp)
+                boxed(system.close_timestamp(call.at)).await.map(ControlReply::CloseTimestamp)
             }
-            ControlRequest::LoadCatalog(_) => Box::pin(catalog_sync::load(system)).await.map(ControlReply::LoadCatalog),
+            ControlRequest::LoadCatalog(_) => boxed(catalog_sync::load(system)).await.map(ControlReply::LoadCatalog),
             ControlRequest::FetchCatalogDelta(call) => {
-                Box::pin(self.0.catalogs.stored_since(system, call.base)).await.map(ControlReply::FetchCatalogDelta)
+                boxed(self.0.catalogs.stored_since(system, call.base)).await.map(ControlReply::FetchCatalogDelta)
             }
             ControlRequest::InstallLeaderDelta(call) => {
                 self.0.catalogs.apply_on_core(call.delta).map(ControlReply::InstallLeaderDelta)
             }
             ControlRequest::Announce(call) => {
-                Box::pin(topology.take_heartbeat(system, call.heartbeat)).await.map(ControlReply::Announce)
+                boxed(topology.take_heartbeat(system, call.heartbeat)).await.map(ControlReply::Announce)
             }
             ControlRequest::ChangeTopology(call) => {
-                Box::pin(topology.apply(system, &call.change)).await.map(ControlReply::ChangeTopology)
+                boxed(topology.apply(system, &call.change)).await.map(ControlReply::ChangeTopology)
             }
             ControlRequest::DrainWriters(_)
             | ControlRequest::FenceTablets(_)
@@ -260,13 +267,13 @@ impl Control {
     }
 
     /// Changes the members, the replica placement or a setting, and returns the new topology. A single node has settings only.
-    pub async fn change_topology(&self, change: Change) -> Result<Arc<Topology>> {
-        self.0.topology.request(change).await
+    pub fn change_topology(&self, change: Change) -> Boxed<'_, Result<Arc<Topology>>> {
+        boxed(self.0.topology.request(change))
     }
 
     /// Adopts a topology if it is newer than this core's.
-    pub async fn install_topology(&self, topology: Arc<Topology>) -> Result<()> {
-        self.0.topology.install(topology).await
+    pub fn install_topology(&self, topology: Arc<Topology>) -> Boxed<'_, Result<()>> {
+        boxed(self.0.topology.install(topology))
     }
 
     /// Resolves when this node has been removed from its cluster.
@@ -328,20 +335,24 @@ impl Control {
 
     /// Flushes and compacts these storages, or everything, on every replica, and waits for it. What no snapshot can see is removed.
     /// Returns the nodes that could not be reached.
-    pub async fn compact(&self, storages: Option<&[StorageId]>) -> Result<BTreeSet<NodeId>> {
-        // Without a new epoch the horizon may stay behind the latest writes, which is no reason to fail.
-        let caught_up = async { self.catch_up().await.is_ok() };
-        let overdue = async {
-            self.without_epoch_for(COMPACTION_EPOCH_WAIT).await;
-            false
-        };
-        futures_lite::future::or(caught_up, overdue).await;
-        compaction::on_all_cores(&self.0.router, &self.0.horizon, storages).await
+    pub fn compact<'a>(&'a self, storages: Option<&'a [StorageId]>) -> Boxed<'a, Result<BTreeSet<NodeId>>> {
+        boxed(async move {
+            // Without a new epoch the horizon may stay behind the latest writes, which is no reason to fail.
+            let caught_up = async { self.catch_up().await.is_ok() };
+            let overdue = async {
+                self.without_epoch_for(COMPACTION_EPOCH_WAIT).await;
+                false
+            };
+            futures_lite::future::or(caught_up, overdue).await;
+            compaction::on_all_cores(&self.0.router, &self.0.horizon, storages).await
+        })
     }
 
     /// Before the node stops: hands the tablets that this core leads to other nodes, and takes no others. It may be called again.
-    pub async fn hand_over_all(&self, limit: Duration) {
-        self.0.handovers.leave(limit).await;
+    pub fn hand_over_all(&self, limit: Duration) -> Boxed<'_, ()> {
+        boxed(async move {
+            self.0.handovers.leave(limit).await;
+        })
     }
 
     /// Directly before the node closes its connections: makes the other nodes send their calls elsewhere.
@@ -417,8 +428,8 @@ impl Control {
     }
 
     /// Installs a catalog that this core has, or a newer one, on all cores of one node.
-    pub(crate) async fn push_catalog(&self, node: NodeId, catalog: &Arc<Catalog>) -> Result<()> {
-        self.0.catalogs.push(node, catalog).await
+    pub fn push_catalog<'a>(&'a self, node: NodeId, catalog: &'a Arc<Catalog>) -> Boxed<'a, Result<()>> {
+        boxed(self.0.catalogs.push(node, catalog))
     }
 
     /// Handles [`calls::InstallCatalogDelta`].
@@ -427,8 +438,8 @@ impl Control {
     }
 
     /// Installs the stored catalog on this core. Waits for a change that is being committed.
-    pub async fn fetch_catalog(&self) -> Result<()> {
-        self.0.catalogs.fetch().await
+    pub fn fetch_catalog(&self) -> Boxed<'_, Result<()>> {
+        boxed(async move { self.0.catalogs.fetch().await })
     }
 
     /// Makes this core's catalog at least as new as every change that was acknowledged before the call.

@@ -13,6 +13,7 @@
 
 use crate::{
     base::{
+        boxed::boxed,
         ids::PartitionId,
         key,
         limits::OWN_EPOCHS_MAX,
@@ -94,7 +95,7 @@ impl Oracle {
                 continue;
             }
             let (guard, until) = (ReservationGuard(self), epoch + RESERVATION);
-            let reserved = Box::pin(self.reserve(system, until)).await;
+            let reserved = boxed(self.reserve(system, until)).await;
             drop(guard);
             reserved?;
             if self.term.get() == term {

@@ -1,4 +1,4 @@
-//! The control plane of a single node. That of a cluster is tested in `testing::cluster`.
+//! The control plane of a single node. That of a cluster is tested in `distdb-sim`.
 
 use crate::{
     base::join::join_all,

@@ -4,7 +4,7 @@
 
 use super::row_change::{KnownChanges, Run};
 use crate::{
-    base::{join::join_all, time::Timestamp, write::Write},
+    base::{boxed::boxed, join::join_all, time::Timestamp, write::Write},
     error::Result,
     rpc::{
         Handling, Response,
@@ -112,7 +112,7 @@ impl Part {
             let is_latest = self.caller.is_latest || work.iter().any(|(_, work)| is_lock(work));
             // One barrier covers all statements, since the client had sent them before it.
             let vouch = Vouch { follower: self.caller.follower, is_latest };
-            Box::pin(self.tablet.confirm_change(writer, self.caller.view.snapshot, vouch)).await?;
+            boxed(self.tablet.confirm_change(writer, self.caller.view.snapshot, vouch)).await?;
         }
         let mut fits = |result: &BatchResult| {
             bytes += result.bytes();
@@ -126,7 +126,7 @@ impl Part {
                     steps = keys.len();
                     let view = ReadView { snapshot, ..self.view_at(place, &tables) };
                     let is_confirmed = self.writer.is_some() || place > 0;
-                    let rows = Box::pin(self.tablet.read_rows(&view, keys, self.caller.follower, is_confirmed)).await?;
+                    let rows = boxed(self.tablet.read_rows(&view, keys, self.caller.follower, is_confirmed)).await?;
                     results.extend(rows.into_iter().map(BatchResult::Row).take_while(&mut fits));
                 }
                 (Work::Insert(writes), Some(writer)) => {
@@ -162,14 +162,14 @@ impl Part {
     async fn change(&self, run: &Run, writer: Writer, tables: &TableUses) -> Result<Option<BatchResult>, Failure> {
         let RowWriter { view, may_move, is_latest, .. } = self.caller;
         let may_wait = writer.patience != Some(Duration::ZERO);
-        if may_wait && run.change.code.looks_first && !Box::pin(run.would_change(&view)).await {
+        if may_wait && run.change.code.looks_first && !boxed(run.would_change(&view)).await {
             return Ok(None);
         }
         let transactions = &self.tablet.transactions;
         let mut changing =
             RowChange { transactions, writer, key: &run.key, snapshot: view.snapshot, may_move, is_latest };
         if may_wait && matches!(run.change.code.action, Action::Lock) {
-            Box::pin(changing.lock_for_update(&tables.uses)).await?;
+            boxed(changing.lock_for_update(&tables.uses)).await?;
         }
         // The coordinator sends no program that writes to other tablets.
         let applied = changing.run(&tables.uses, |row, writes| Ok(run.apply(row, writes).0)).await?;

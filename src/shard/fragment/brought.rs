@@ -6,7 +6,7 @@
 
 use super::{FragmentStream, owner::TabletContext, source::keyspace_of};
 use crate::{
-    base::batch::Batch,
+    base::{batch::Batch, boxed::boxed},
     error::{Error, Result},
     rpc::FragmentRequest,
     sql::{
@@ -78,10 +78,10 @@ impl Brought {
                     time_left: None,
                 };
                 // A stream of this core holds a driver, and so, in turn, could hold one of these.
-                self.stream = Some(Box::pin(self.tablet.fragments.start_nested(tablet, request)).await?);
+                self.stream = Some(boxed(self.tablet.fragments.start_nested(tablet, request)).await?);
             }
             let Some(stream) = &mut self.stream else { continue };
-            match Box::pin(stream.next()).await? {
+            match boxed(stream.next()).await? {
                 Some(batch) => return Ok(Some(batch)),
                 None => {
                     self.measured.add(stream.summary().measured);

@@ -2,7 +2,7 @@
 
 use super::{brought::Brought, exchange::Inbox, modify::Modifier, owner::TabletContext, source::Source};
 use crate::{
-    base::{batch::Batch, time::Timestamp},
+    base::{batch::Batch, boxed::boxed, time::Timestamp},
     error::{Error, Result},
     fragment::scratch::ScratchFile,
     rpc::{FragmentRequest, Modify, Summary},
@@ -115,7 +115,7 @@ impl Driver {
     pub async fn connect(&mut self) -> Result<()> {
         for source in &mut self.sources {
             if let Some(Feed::Received(inbox)) = source {
-                Box::pin(inbox.connect()).await?;
+                boxed(inbox.connect()).await?;
             }
         }
         Ok(())
@@ -187,7 +187,7 @@ impl Driver {
             self.connect().await?;
             self.lock_first().await?;
             if self.scans_one_replica() {
-                Box::pin(self.share_replica_snapshot()).await?;
+                boxed(self.share_replica_snapshot()).await?;
             }
         }
         loop {

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Makes the user keys of rows, one at a time in the same memory.
-pub(crate) struct RowKeys {
+pub struct RowKeys {
     index: IndexId,
     columns: Vec<KeyColumn>,
     key: Vec<u8>,

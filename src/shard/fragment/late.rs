@@ -10,6 +10,7 @@ use super::owner::TabletContext;
 use crate::{
     base::{
         batch::{Batch, Column, ColumnData},
+        boxed::boxed,
         limits::{BATCH_BYTES, BATCH_ROWS},
         row::{self, PackedColumn},
         types::DataType,
@@ -228,7 +229,7 @@ impl Stored<'_> {
             && !segment.take_cached_blocks()
         {
             let _permit = tablet.fragments.scratch().scans().permit().await;
-            Box::pin(segment.load(partial.is_empty())).await.map_err(|error| tablet.error(error.into()))?;
+            boxed(segment.load(partial.is_empty())).await.map_err(|error| tablet.error(error.into()))?;
         }
         let rows = match &*self {
             Stored::Buffer(buffer) => buffer.slices(&buffer.rows),

@@ -18,7 +18,7 @@ const PAUSES_MAX: u32 = 6;
 
 /// The search for the partition map of one snapshot.
 #[derive(Default)]
-pub(crate) struct MapSearch {
+pub struct MapSearch {
     /// The version of the map that is being tried. The newer ones have proved wrong.
     version: Option<u64>,
     pauses: u32,

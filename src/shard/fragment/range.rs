@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, PartitionId, TabletId},
         key::{self, PREFIX_BYTES},
         limits::BATCH_BYTES,
@@ -35,7 +36,7 @@ const ENTRIES_BETWEEN_YIELDS: usize = 64;
 const REPLY_BYTES_USUAL: usize = 1000;
 
 /// The keys and values of a reply. Each has its length before it, as four bytes in little-endian order.
-pub(crate) fn entries(mut reply: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+pub fn entries(mut reply: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut next = move || {
         let (length, rest) = reply.split_first_chunk::<4>()?;
         let (bytes, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
@@ -76,7 +77,7 @@ pub(super) async fn serve(tablet: TabletContext, mut call: ReadRange) -> Result<
 
 /// The same without a call, for tablets of this core that have no replicas. Unless `may_load`, it fails where it would read
 /// the disk.
-pub(crate) async fn read_here(
+pub async fn read_here(
     fragments: &Fragments,
     layout: (&Table, &Keyspace),
     parts: &[(TabletId, Intervals)],
@@ -109,7 +110,7 @@ async fn read(
     }
     let ranges = ranges(parts, (table, keyspace), call);
     let must_be_latest = call.must_be_latest && !fragments.router().tablets().own().is_broken(Broken::IgnoresNewerRows);
-    if must_be_latest && !Box::pin(are_settled(parts, &ranges, keyspace, &call.view)).await {
+    if must_be_latest && !boxed(are_settled(parts, &ranges, keyspace, &call.view)).await {
         return Ok(None);
     }
     let mut position = Position::new(ranges, true, call.reverse);
@@ -128,11 +129,11 @@ async fn read(
                 Some(row_keys) => {
                     let (_, key) = row_keys.of_entry(table, keyspace, tablet.id, scan.key(), scan.value())?;
                     if must_be_latest {
-                        Box::pin(load_latest_row(tablet, call.view.snapshot, key, &mut reply)).await
+                        boxed(load_latest_row(tablet, call.view.snapshot, key, &mut reply)).await
                     } else {
                         match tablet.transactions.look_with(&call.view, key, |row| push(row, &mut reply)) {
                             Ok(Look::Value(Some(is_added)) | Look::Own(Some(is_added))) => is_added,
-                            _ if may_load => Box::pin(load_row(tablet, &call.view, key, &mut reply)).await,
+                            _ if may_load => boxed(load_row(tablet, &call.view, key, &mut reply)).await,
                             _ => return Err(Error::internal("a row is not in memory")),
                         }
                     }

@@ -1,7 +1,7 @@
 //! Runs write programs at the tablets of their rows.
 
 use crate::{
-    base::{hash::HashMap, value::Value, write::Write},
+    base::{boxed::boxed, hash::HashMap, value::Value, write::Write},
     error::Result,
     rpc::{
         Handling, Response,
@@ -87,9 +87,9 @@ impl Run {
     async fn change(self, writer: Writer, caller: Box<RowWriter>, wants_row: bool) -> Result<StepOutcome> {
         let (snapshot, vouch) =
             (caller.view.snapshot, Vouch { follower: caller.follower, is_latest: caller.is_latest });
-        if self.change.code.looks_first && !Box::pin(self.would_change(&caller.view)).await {
+        if self.change.code.looks_first && !boxed(self.would_change(&caller.view)).await {
             // The caller will expect its transaction at the leader.
-            Box::pin(self.tablet.confirm_change(&writer, snapshot, vouch)).await?;
+            boxed(self.tablet.confirm_change(&writer, snapshot, vouch)).await?;
             return Ok(StepOutcome { applied: Applied::GaveUp, remote: Vec::new(), moved: None, row: None });
         }
         let row = LockedRow { key: &self.key, snapshot, tables: &caller.tables, may_move: caller.may_move, vouch };

@@ -6,7 +6,7 @@ use super::{
     owner::Fragments,
 };
 use crate::{
-    base::{batch::Batch, ids::TabletId},
+    base::{batch::Batch, boxed::boxed, ids::TabletId},
     error::Result,
     rpc::{FragmentRequest, Summary},
     sql::plan::{Node, exchange::Port},
@@ -54,9 +54,9 @@ impl Runner {
         // The others are boxed so that short scans do not pay for their size.
         match self {
             Runner::Tablet(driver) => driver.next().await,
-            Runner::Worker(worker) => Box::pin(worker.next()).await,
-            Runner::Producer(producer) => Box::pin(producer.next()).await,
-            Runner::Reader(reader) => Box::pin(reader.next()).await,
+            Runner::Worker(worker) => boxed(worker.next()).await,
+            Runner::Producer(producer) => boxed(producer.next()).await,
+            Runner::Reader(reader) => boxed(reader.next()).await,
         }
     }
 

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     base::{
         batch::Batch,
+        boxed::boxed,
         ids::TabletId,
         join::try_join_all,
         limits::{BATCH_BYTES, BATCH_ROWS},
@@ -85,7 +86,7 @@ async fn run(fragments: &Fragments, parts: Vec<Part>, request: &FragmentRequest)
         let executor = Box::new(Executor::within(plan, context.clone(), fragments.scratch().budget().clone(), None)?);
         let [execute::Source::Scan(scan)] = executor.sources() else { return Err(not_short()) };
         (table, source) = open(scan.clone())?;
-        Box::pin(execute_all(fragments, executor, &mut source)).await?
+        boxed(execute_all(fragments, executor, &mut source)).await?
     };
     if batches.is_some() {
         recheck(source.parts(), view, &[table]).await?;

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, value_bytes},
+        boxed::boxed,
         ids::{IndexId, TabletId},
         limits::{BATCH_BYTES, BATCH_ROWS, SHORT_BATCH_BYTES},
         merge,
@@ -36,7 +37,7 @@ use crate::{
     sql::{
         expr::{Context, constant},
         plan,
-        program::read::covered::Covered,
+        program::covered::Covered,
         record::RecordReader,
     },
     txn::{Look, ReadView, Scan, Snapshot},
@@ -155,7 +156,7 @@ impl Source {
     pub async fn evaluate_bounds(&mut self) -> Result<()> {
         if !self.has_ranges && matches!(self.plan.bounds[..], [plan::Bound::Search(_)]) {
             let begin = InvertedScan::begin(&mut self.plan, &self.parts, &self.keyspace, &self.context);
-            self.inverted = Box::pin(begin).await?;
+            self.inverted = boxed(begin).await?;
             self.has_ranges = self.inverted.is_some();
         }
         if self.has_ranges {
@@ -212,7 +213,7 @@ impl Source {
             self.late = None;
         } else if self.late.is_none() {
             let late = || Ok(Box::new(Late::new(&self.plan, &self.wanted, self.context.clone())));
-            self.late = Some(Box::pin(self.tablet.fragments.env().run_preemptible(late)).await?);
+            self.late = Some(boxed(self.tablet.fragments.env().run_preemptible(late)).await?);
         }
         self.next().await
     }
@@ -250,13 +251,13 @@ impl Source {
         self.evaluate_bounds().await?;
         if !self.is_ownership_checked {
             if self.records.is_some() && self.replica_snapshot.is_none() {
-                self.read_at(Box::pin(self.begin_on_replica()).await?);
+                self.read_at(boxed(self.begin_on_replica()).await?);
             }
             for part in &mut self.parts {
                 part.check_ownership(&self.view, &self.keyspace, self.plan.index).await?;
             }
             if !self.long_entries.ranges.is_empty() {
-                Box::pin(self.read_long_entries()).await?;
+                boxed(self.read_long_entries()).await?;
             }
             self.is_ownership_checked = true;
         }
@@ -272,7 +273,7 @@ impl Source {
         let mut late = self.late.take();
         let read = match (self.plan.index, &mut late) {
             _ if self.points.is_some() => self.read_points(&mut batch, &mut gauge).await,
-            (_, Some(late)) => Box::pin(self.read_late(late, &mut batch, &mut gauge)).await,
+            (_, Some(late)) => boxed(self.read_late(late, &mut batch, &mut gauge)).await,
             (IndexId::PRIMARY, None) => self.read_rows(&mut batch, &mut gauge).await,
             _ if self.covered.is_some() => self.read_entries(&mut batch, &mut gauge).await,
             _ => self.read_through_index(&mut batch).await,
@@ -489,7 +490,7 @@ impl Source {
     async fn read_through_index(&mut self, batch: &mut Batch) -> Result<()> {
         let rows_max = self.batch_rows.min(self.batch_bytes / self.missing_bytes.max(1)).max(1);
         if let Some(inverted) = &mut self.inverted {
-            Box::pin(inverted.find((&self.parts, &self.keyspace, self.view), &mut self.row_keys, rows_max)).await?;
+            boxed(inverted.find((&self.parts, &self.keyspace, self.view), &mut self.row_keys, rows_max)).await?;
         }
         let mut row_keys = RowKeys::new(&self.plan.table, self.plan.index)?;
         let is_local = !self.plan.table.is_placed_by_own_columns(self.plan.index);
@@ -519,7 +520,7 @@ impl Source {
         if self.row_keys.is_empty() {
             return Ok(());
         }
-        Box::pin(self.read_waiting_rows(rows_max.saturating_sub(batch.rows).max(1), batch)).await
+        boxed(self.read_waiting_rows(rows_max.saturating_sub(batch.rows).max(1), batch)).await
     }
 
     /// Adds some of the rows of `row_keys`, `rows_max` at most.

@@ -13,6 +13,7 @@ use super::{
 use crate::{
     base::{
         batch::Batch,
+        boxed::boxed,
         ids::{Seat, ShardId, TabletId},
         limits::{
             FRAGMENT_BATCHES_MAX, FRAGMENT_WINDOW_BYTES, FRAGMENTS_PER_PEER_MAX, STATEMENT_FRAGMENTS_PER_PEER_MAX,
@@ -210,12 +211,7 @@ impl Fragments {
     }
 
     /// Starts a fragment for another node, on a core of this one.
-    pub(crate) async fn start_on(
-        &self,
-        core: ShardId,
-        tablet: TabletId,
-        request: FragmentRequest,
-    ) -> Result<FragmentStream> {
+    pub async fn start_on(&self, core: ShardId, tablet: TabletId, request: FragmentRequest) -> Result<FragmentStream> {
         if tablet != NO_TABLET {
             self.router().check_leader(core, tablet).await?;
         }
@@ -279,22 +275,22 @@ impl FragmentStream {
     }
 
     /// The same for a reader that calls [`FragmentStream::take_refused`].
-    pub(crate) fn with_target(self, target: Option<Box<Target>>) -> FragmentStream {
+    pub fn with_target(self, target: Option<Box<Target>>) -> FragmentStream {
         FragmentStream { target, ..self }
     }
 
     /// Stands for a fragment that another node has refused at its start, so that its reader need not give up the others.
-    pub(crate) fn refused(error: Error, context: Arc<sql::expr::Context>) -> FragmentStream {
+    pub fn refused(error: Error, context: Arc<sql::expr::Context>) -> FragmentStream {
         FragmentStream::new(Source::Refused(error), context)
     }
 
     /// Its target, if the tablet has refused it before any rows because it did not own them at the snapshot.
-    pub(crate) fn take_refused(&mut self) -> Option<Target> {
+    pub fn take_refused(&mut self) -> Option<Target> {
         self.target.take_if(|_| matches!(self.source, Source::Ended)).map(|target| *target)
     }
 
     /// The rows of a short read, which count against `budget` until the end.
-    pub(crate) fn ready(batches: Vec<Batch>, budget: &Budget, context: Arc<sql::expr::Context>) -> FragmentStream {
+    pub fn ready(batches: Vec<Batch>, budget: &Budget, context: Arc<sql::expr::Context>) -> FragmentStream {
         let held = budget.hold_result(batches.iter().map(Batch::bytes).sum());
         FragmentStream::new(Source::Ready(batches.into(), held), context)
     }
@@ -307,7 +303,7 @@ impl FragmentStream {
                 Source::Lost => {
                     let rerun =
                         self.rerun.as_ref().ok_or_else(|| Error::internal("a lost fragment cannot be run again"))?;
-                    self.source = match Box::pin(rerun.start()).await {
+                    self.source = match boxed(rerun.start()).await {
                         Err(error) if is_moved(&error) => Source::Refused(error),
                         source => source?,
                     };
@@ -434,7 +430,7 @@ impl FragmentStream {
     }
 
     /// Bytes that are counted on this core for batches that the reader has not taken yet.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         let held = |stream: &mut Stream| stream.held.as_ref().map(Held::bytes);
         match &self.source {
             Source::Distant(distant) => distant.held_bytes(),
@@ -448,7 +444,7 @@ impl FragmentStream {
     }
 
     /// Whether it has one of the last places for fragments on another core, and may keep it for long.
-    pub(crate) fn is_crowding(&self) -> bool {
+    pub fn is_crowding(&self) -> bool {
         let Source::Remote(remote) = &self.source else { return false };
         remote.fragments.peer(remote.target).is_ok_and(|peer| {
             let is_running = peer.streams.with(remote.number, |stream| stream.end.is_none()) == Some(true);

@@ -10,7 +10,7 @@
 
 use super::{Kv, reads};
 use crate::{
-    base::{ids::TabletId, time::Timestamp},
+    base::{boxed::boxed, ids::TabletId, time::Timestamp},
     control::OVERDUE,
     env::TaskClass,
     rpc::calls,
@@ -102,8 +102,8 @@ impl ClosedSnapshot {
         let known = self.tablets.borrow().get(&tablet).copied();
         let closure = match known {
             Some(Closure::Routed(address)) => return address,
-            Some(Closure::Closed(index)) => Box::pin(self.advance(kv, tablet, Some(index))).await,
-            None => Box::pin(self.advance(kv, tablet, None)).await,
+            Some(Closure::Closed(index)) => boxed(self.advance(kv, tablet, Some(index))).await,
+            None => boxed(self.advance(kv, tablet, None)).await,
         };
         let closure = closure.unwrap_or(Closure::Routed(tablet));
         self.tablets.borrow_mut().insert(tablet, closure);

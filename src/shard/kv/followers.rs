@@ -7,6 +7,7 @@
 use super::Kv;
 use crate::{
     base::{
+        boxed::boxed,
         ids::{KeyspaceId, TabletId},
         join::try_join_all,
         position::Intervals,
@@ -43,7 +44,7 @@ impl FollowerRoutes<'_> {
         let follower = match known {
             Some(follower) => follower,
             None => {
-                let chosen = Box::pin(choose(self.kv, self.session, tablet)).await?;
+                let chosen = boxed(choose(self.kv, self.session, tablet)).await?;
                 *self.reads.0.borrow_mut().entry(tablet).or_insert(chosen)
             }
         };

@@ -7,6 +7,7 @@
 
 use crate::{
     base::{
+        boxed::boxed,
         ids::{TabletId, TransactionId},
         join::join_all,
     },
@@ -34,7 +35,7 @@ pub(super) async fn resolve(router: &Router, transaction: TransactionId, partici
     if decision == Decision::Abort && are_certain.contains(&false) {
         // Recorded first, so that no such rollback goes unreported.
         let change = Change::NoteRollback { transaction, participants: participants.to_vec() };
-        Box::pin(router.call(topology.system_tablet(), calls::ChangeTopology { change })).await?;
+        boxed(router.call(topology.system_tablet(), calls::ChangeTopology { change })).await?;
         tracing::warn!(%transaction, ?participants, "rolling back a transaction whose commit may have been lost with a partition");
     }
     let serving = Vec::from_iter(participants.iter().copied().filter(|tablet| !topology.is_lost(*tablet)));
@@ -54,7 +55,7 @@ async fn outcome_at(
     transaction: TransactionId,
 ) -> Result<(Outcome, bool)> {
     if topology.is_lost(tablet) {
-        return Box::pin(survivors::outcome(router, topology, tablet, transaction)).await;
+        return boxed(survivors::outcome(router, topology, tablet, transaction)).await;
     }
     let rebuilt = topology.tablets.get(&tablet).and_then(|tablet| tablet.incomplete_before);
     let outcome = router.call(tablet, calls::GetOutcome { transaction }).await?;

@@ -9,19 +9,19 @@ pub mod closed;
 pub mod conflicts;
 mod deadlocks;
 pub mod followers;
-pub(crate) mod history;
+pub mod history;
 mod in_doubt;
 mod liveness;
 mod locks;
 mod notifications;
 mod ops;
 mod orphans;
-pub(crate) mod outcomes;
+pub mod outcomes;
 pub mod quorum;
 pub mod reads;
 pub mod records;
 mod transaction;
-pub(crate) mod vouched;
+pub mod vouched;
 
 pub use crate::rpc::Registration;
 pub use crate::txn::{AdvisoryKey, KeyState, LockInfo, LockTarget};
@@ -31,7 +31,7 @@ pub use transaction::{
     AfterLock, CatalogAccess, CatalogChange, CatalogLocks, Fencing, FullScans, InFlight, InnerReads, Level, Loader,
     Mark, ReadSet, Recorder, Scan, Transaction, WatchedReads, WriteBatch, concurrent_change, is_conflict,
 };
-pub(crate) use transaction::{DeferredRow, outcome_unknown};
+pub use transaction::{DeferredRow, outcome_unknown};
 
 use self::{
     liveness::Liveness,

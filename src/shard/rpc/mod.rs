@@ -11,7 +11,7 @@
 //!
 //! Start with [`Router::call`], then `search.rs` for the leader search.
 
-pub(crate) mod activity;
+pub mod activity;
 pub mod batch;
 pub mod calls;
 pub mod codec;
@@ -22,10 +22,10 @@ pub(crate) mod mailbox;
 mod multi;
 mod multi_get;
 mod network;
-pub(crate) mod own_rows;
+pub mod own_rows;
 pub(crate) mod peer;
 mod plan;
-pub(crate) mod reads;
+pub mod reads;
 mod registry;
 mod request;
 mod route;
@@ -48,6 +48,7 @@ pub use registry::{Registration, Registry};
 pub use request::{Request, Response, Routed, ToTablet};
 pub use route::Origin;
 pub use router::{Dispatcher, Router};
-pub(crate) use search::{Location, is_elsewhere};
+pub(crate) use search::Location;
+pub use search::is_elsewhere;
 pub use status::{ScratchStatistics, Status};
 pub(crate) use stream::{Distant, Next};

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{NodeId, Seat, StorageId, TabletId},
         sqlstate::SqlState,
     },
@@ -162,7 +163,7 @@ pub(super) async fn send_to(router: &Router, seat: Seat, tablet: TabletId, reque
     let time = if matches!(request, MultiRequest::Repair(_)) { REPAIR_MAX } else { CALL_MAX };
     let request = Request::Multi(request);
     if seat.node == router.node() {
-        return Box::pin(router.send_to_core(seat.core, tablet, request)).await;
+        return boxed(router.send_to_core(seat.core, tablet, request)).await;
     }
     let body = search::encode(router, tablet, &request)?;
     let answer = router.require_network()?.transport.call(seat.node, seat.core, Class::Operations, body, time).await?;

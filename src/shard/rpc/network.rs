@@ -211,8 +211,7 @@ impl Network {
     }
 
     /// The bytes that this core has received from all members.
-    #[cfg(test)]
-    pub(crate) fn received_bytes(&self) -> u64 {
+    pub fn received_bytes(&self) -> u64 {
         self.topology().members.values().map(|member| self.transport.received_bytes(&member.name)).sum()
     }
 

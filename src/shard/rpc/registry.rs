@@ -58,7 +58,7 @@ impl Registry {
     }
 
     /// Keeps the only row that a statement has changed.
-    pub(crate) fn keep_row(&self, transaction: TransactionId, row: OwnRow) {
+    pub fn keep_row(&self, transaction: TransactionId, row: OwnRow) {
         if let Some(entry) = self.0.borrow_mut().get_mut(&transaction) {
             entry.rows.add(row);
         }

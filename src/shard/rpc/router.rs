@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::{Build, Feature},
         ids::{NodeId, Seat, ShardId, TabletId, TransactionId},
         sqlstate::SqlState,
@@ -134,7 +135,7 @@ impl Router {
     }
 
     /// Starts a call on this core.
-    pub(crate) fn start_here(&self, tablet: TabletId, request: Request) -> Handling<Response> {
+    pub fn start_here(&self, tablet: TabletId, request: Request) -> Handling<Response> {
         let Request::Tablet(request) = request else { return self.dispatch(tablet, request) };
         let here = match self.0.tablets.require(tablet) {
             Ok(here) => here,
@@ -211,7 +212,7 @@ impl Router {
     /// Moves this node's clock up to a commit before its client is answered. The client's next change may ask for no epoch, and must
     /// still commit later, on any tablet.
     #[inline]
-    pub(crate) fn note_commit(&self, at: Timestamp) {
+    pub fn note_commit(&self, at: Timestamp) {
         self.0.tablets.clock().shared().saw(at);
     }
 
@@ -246,7 +247,7 @@ impl Router {
     pub async fn call_at<C: Call<Family: Routed>>(&self, seat: Seat, tablet: TabletId, call: C) -> Result<C::Reply> {
         let request = self.request_for(tablet, call);
         let response = match seat.node == self.node() {
-            true => Box::pin(self.send_to_core(seat.core, tablet, request)).await?,
+            true => boxed(self.send_to_core(seat.core, tablet, request)).await?,
             false => {
                 self.require_network()?.call(seat, Class::Operations, search::encode(self, tablet, &request)?).await??
             }
@@ -262,13 +263,13 @@ impl Router {
             self.0.traffic.oracle_calls.increment();
         }
         if let Request::Multi(request) = request {
-            return Box::pin(multi::send(self, tablet, request)).await;
+            return boxed(multi::send(self, tablet, request)).await;
         }
         if let Some((_, core)) = tablet.as_follower() {
-            return Box::pin(self.send_to_core(core, tablet, request)).await;
+            return boxed(self.send_to_core(core, tablet, request)).await;
         }
         if self.floor() != Timestamp::MIN && origin == Origin::ThisNode && request.needs_epoch() {
-            Box::pin(self.check_floor(tablet, request.writer())).await?;
+            boxed(self.check_floor(tablet, request.writer())).await?;
         }
         // A paused leader may refuse the request, and only a search can send any request again.
         if let Some(here) = self.0.tablets.get(tablet).filter(|here| !here.transactions.is_paused()) {
@@ -285,7 +286,7 @@ impl Router {
         } else if let Some(core) = self.local_core(tablet) {
             return self.peer(core)?.call(&self.0.tablets, tablet, request).await;
         }
-        Box::pin(search::call(self, self.require_network()?, tablet, origin, request)).await
+        boxed(search::call(self, self.require_network()?, tablet, origin, request)).await
     }
 
     /// Delivers a request to a core of this node.
@@ -315,7 +316,7 @@ impl Router {
             return Ok(Location::Core(core));
         }
         if self.floor() != Timestamp::MIN && origin == Origin::ThisNode {
-            Box::pin(self.check_floor(tablet, request.modify.as_ref().map(|modify| modify.transaction))).await?;
+            boxed(self.check_floor(tablet, request.modify.as_ref().map(|modify| modify.transaction))).await?;
         }
         if let Some(here) = self.0.tablets.get(tablet) {
             let accepts = |()| here.transactions.check_accepts().map_err(|failure| here.error(failure));
@@ -326,7 +327,7 @@ impl Router {
                 Err(error) => return Err(error),
             }
         }
-        Box::pin(search::fragment(self, self.require_network()?, (tablet, origin), request, budget)).await
+        boxed(search::fragment(self, self.require_network()?, (tablet, origin), request, budget)).await
     }
 
     /// The same for one particular replica.
@@ -513,7 +514,7 @@ impl Router {
     }
 
     /// The counts of this core's calls and messages.
-    pub(crate) fn traffic(&self) -> &Traffic {
+    pub fn traffic(&self) -> &Traffic {
         &self.0.traffic
     }
 

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{NodeId, ShardId, TabletId},
         protobuf::Encoding,
@@ -118,7 +119,7 @@ pub(super) async fn call(
                     None => decode(&body, &catalog)?,
                 };
                 // Boxed, or every call to another node would pay for its size.
-                return Box::pin(router.send_to_core(core, tablet, request)).await;
+                return boxed(router.send_to_core(core, tablet, request)).await;
             }
             let mut is_first = true;
             loop {

@@ -5,7 +5,7 @@ use crate::observe::metrics::{Counter, ShardRegistry};
 
 /// The counters of one core. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     /// Calls of tablets, wherever they are served. A retry by the leader search is not counted again.
     pub tablet_calls: Counter,
     /// The tablet calls that ask the timestamp oracle for an epoch.
@@ -22,7 +22,7 @@ pub(crate) struct Traffic {
 
 impl Traffic {
     /// Shows the counters among the core's metrics.
-    pub(crate) fn expose(&self, registry: &ShardRegistry) {
+    pub fn expose(&self, registry: &ShardRegistry) {
         registry.expose("distdb_tablet_calls", "Calls of tablets on any core or node", &self.tablet_calls);
         registry.expose("distdb_oracle_calls", "Requests for an epoch to the timestamp oracle", &self.oracle_calls);
         registry.expose("distdb_core_requests", "Calls and fragments sent to other cores", &self.core_requests);

@@ -2,7 +2,10 @@
 
 use super::{NodeReporter, Parts, Shard, monitor};
 use crate::{
-    base::ids::{ShardId, StorageId, TabletId},
+    base::{
+        boxed::boxed,
+        ids::{ShardId, StorageId, TabletId},
+    },
     cluster::{
         Topology,
         proto::{CoreMetrics, Proto, RowCounts, StorageRowCounts},
@@ -95,7 +98,7 @@ impl Shard {
     }
 
     /// Sets the handler of [`calls::GetHistory`], and the source of the node's part of [`calls::GetMetrics`].
-    pub(crate) fn set_node_reporter(&self, reporter: Rc<dyn NodeReporter>) {
+    pub fn set_node_reporter(&self, reporter: Rc<dyn NodeReporter>) {
         *self.0.dispatch.node_reporter.borrow_mut() = Some(reporter);
     }
 
@@ -298,7 +301,7 @@ impl Shard {
             CoreRequest::RelayEpoch(_) => self.control().relay_epoch().await.map(CoreReply::RelayEpoch),
             CoreRequest::Compact(call) => self.control().poll_compaction(call.request.0).await.map(CoreReply::Compact),
             CoreRequest::InstallCatalogDelta(call) => {
-                Box::pin(self.control().install_catalog_delta(call.delta)).await.map(CoreReply::InstallCatalogDelta)
+                boxed(self.control().install_catalog_delta(call.delta)).await.map(CoreReply::InstallCatalogDelta)
             }
             CoreRequest::SetPaused(call) => {
                 self.set_replication_paused(call.is_paused).await;
@@ -313,7 +316,7 @@ impl Shard {
             CoreRequest::InspectSurvivor(call) => {
                 let (replicas, topology) = (self.require_replicas()?, self.control().topology());
                 let report = crate::tablet::raft::survivor::report(replicas, &topology, call.request.0);
-                Ok(CoreReply::InspectSurvivor(Proto(Box::pin(report).await?)))
+                Ok(CoreReply::InspectSurvivor(Proto(boxed(report).await?)))
             }
             CoreRequest::FetchLeaderState(call) => {
                 self.control().leader_state(&call.request.0).map(|part| CoreReply::FetchLeaderState(Proto(part)))
@@ -331,22 +334,20 @@ impl Shard {
                 let of_clients = self.0.dispatch.on_metrics.borrow().as_ref().and_then(|handler| handler());
                 monitor::metrics(&self, of_clients).map(|metrics| CoreReply::GetMetrics(Box::new(Proto(metrics))))
             }
-            CoreRequest::StoreHint(call) => {
-                Box::pin(self.kv().hints().store(call.hint.0)).await.map(CoreReply::StoreHint)
-            }
-            CoreRequest::ReadHints(call) => Box::pin(self.kv().hints().read(call.keys)).await.map(CoreReply::ReadHints),
+            CoreRequest::StoreHint(call) => boxed(self.kv().hints().store(call.hint.0)).await.map(CoreReply::StoreHint),
+            CoreRequest::ReadHints(call) => boxed(self.kv().hints().read(call.keys)).await.map(CoreReply::ReadHints),
             CoreRequest::GetHintCounts(_) => Ok(CoreReply::GetHintCounts(Proto(self.kv().hints().counts()))),
             CoreRequest::CloseHints(_) => self.kv().hints().close().map(CoreReply::CloseHints),
             CoreRequest::ListLog(call) => {
-                Ok(CoreReply::ListLog(Proto(Box::pin(inspect::log(self.tablets(), call.limit)).await?)))
+                Ok(CoreReply::ListLog(Proto(boxed(inspect::log(self.tablets(), call.limit)).await?)))
             }
             CoreRequest::ListMemtables(call) => {
-                Ok(CoreReply::ListMemtables(Proto(Box::pin(inspect::memtables(self.tablets(), call.limit)).await)))
+                Ok(CoreReply::ListMemtables(Proto(boxed(inspect::memtables(self.tablets(), call.limit)).await)))
             }
             CoreRequest::ListSstables(call) => {
-                Ok(CoreReply::ListSstables(Proto(Box::pin(inspect::sstables(self.tablets(), call.limit)).await)))
+                Ok(CoreReply::ListSstables(Proto(boxed(inspect::sstables(self.tablets(), call.limit)).await)))
             }
-            other => Box::pin(self.session_call(other)).await,
+            other => boxed(self.session_call(other)).await,
         }
     }
 
@@ -358,13 +359,13 @@ impl Shard {
     }
 
     /// The storages of the node's temporary tables.
-    pub(crate) fn temporary_storages(&self) -> &crate::catalog::temporary_rows::TemporaryStorages {
+    pub fn temporary_storages(&self) -> &crate::catalog::temporary_rows::TemporaryStorages {
         self.tablets().clock().shared().temporary_storages()
     }
 
     /// See [`SequenceBlocks::share`](crate::catalog::sequence_blocks::SequenceBlocks::share). Others learn of a new block before
     /// its node has installed it, so this waits for a task that is reserving one.
-    pub(crate) async fn share_sequence_block(&self, id: (u32, u64), version: u64, count: u32) -> Option<i64> {
+    pub async fn share_sequence_block(&self, id: (u32, u64), version: u64, count: u32) -> Option<i64> {
         const PAUSE: std::time::Duration = std::time::Duration::from_millis(1);
         const PAUSES_MAX: usize = 1000;
         let blocks = self.tablets().clock().shared().sequence_blocks();

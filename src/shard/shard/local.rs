@@ -27,7 +27,7 @@ impl Shard {
     }
 
     /// The longest row or value that this node stores.
-    pub(crate) fn row_bytes_max(&self) -> usize {
+    pub fn row_bytes_max(&self) -> usize {
         self.transactions().row_bytes_max()
     }
 

@@ -22,7 +22,8 @@ pub(crate) mod tests;
 
 pub use dispatch::RowCountsHandler;
 pub use listeners::{Inbox, Listeners};
-pub(crate) use monitor::{NodeReporter, node_links};
+pub use monitor::NodeReporter;
+pub use monitor::node_links;
 pub use server::Server;
 
 // The former paths of items that have moved to lower layers.
@@ -60,6 +61,7 @@ pub mod nodes {
 use self::dispatch::Dispatch;
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         ids::{ShardId, TabletId},
         time::Timestamp,
     },
@@ -76,7 +78,10 @@ use crate::{
         log::{self, Log},
         lsm,
     },
-    tablet::{self, TabletSet, Upkeep, multi::{BindRules, IndexKey}},
+    tablet::{
+        self, TabletSet, Upkeep,
+        multi::{BindRules, IndexKey},
+    },
     transport::Transport,
     txn::{self, Transactions},
 };
@@ -139,50 +144,55 @@ struct Parts {
 impl Shard {
     /// Opens the core's log and trees, and recovers. All cores of a node must be opened concurrently: they resolve in-doubt
     /// transactions together, and this returns when all have.
-    pub async fn open(env: Env, options: Options) -> Result<Shard> {
-        options.system_catalog.install();
-        let Options { id, node_name, mailbox, sequencer, log, lsm, transactions, replication, catalog, .. } = options;
-        let Mailbox { requests_to, answers_to, requests, answers } = mailbox;
-        let index_key: IndexKey = |table, keyspace, index, key, values, is_limited| match is_limited {
-            true => Layout::new(table, keyspace).index_entry(index, key, values).map(|(entry, _)| entry),
-            false => Layout::new(table, keyspace).long_index_entry(index, key, values),
-        };
-        let storage = tablet::Options {
-            index_key,
-            bind_rules: options.bind_rules,
-            core: id,
-            sequencer,
-            log,
-            lsm,
-            transactions,
-            raft: replication,
-            catalog,
-        };
-        let tablets = TabletSet::open(env.clone(), storage).await?;
-        let budget = Budget::new(options.statements_bytes_max);
-        let scratch = Scratch::open(env.clone(), options.temporary_folder, budget).await?;
-        // A member gets its topology in `join`.
-        let mut topology =
-            tablets.local_id().map(|_| Topology::single(&node_name, requests_to.len() as u16)).unwrap_or_default();
-        topology.members.values_mut().for_each(|member| member.zone = options.zone);
-        let shard = Shard(Rc::new_cyclic(|parts: &Weak<Parts>| {
-            let (queues, dispatcher) = (requests_to.into_iter().zip(answers_to), parts.clone() as Weak<dyn Dispatcher>);
-            let router = Router::new(tablets.clone(), queues, options.encode_all, topology, dispatcher);
-            let control = Control::new(router.clone());
-            let (kv, fragments) = (Kv::new(router.clone(), control.clone()), Fragments::new(router.clone(), scratch));
-            let (listeners, dispatch) = (Listeners::default(), Dispatch::default());
-            Parts { tablets, router, control, kv, fragments, listeners, dispatch, tasks: Tasks::new(env) }
-        }));
-        shard.tasks().spawn(TaskClass::Query, shard.clone().take_requests(requests));
-        shard.tasks().spawn(TaskClass::Query, shard.clone().take_answers(answers));
-        shard.recover().await?;
-        shard.tasks().spawn(TaskClass::Background, shard.clone().tick());
-        shard.tasks().spawn(TaskClass::Background, shard.tablets().clone().collect_dropped_data());
-        let router = shard.router().clone();
-        let scrubbing = shard.tablets().clone().scrub(move || router.topology().settings, shard.count());
-        shard.tasks().spawn(TaskClass::Background, scrubbing);
-        shard.tasks().spawn(TaskClass::Replication, disk_watch::run(shard.router().clone()));
-        Ok(shard)
+    pub fn open(env: Env, options: Options) -> Boxed<'static, Result<Shard>> {
+        boxed(async move {
+            options.system_catalog.install();
+            let Options { id, node_name, mailbox, sequencer, log, lsm, transactions, replication, catalog, .. } =
+                options;
+            let Mailbox { requests_to, answers_to, requests, answers } = mailbox;
+            let index_key: IndexKey = |table, keyspace, index, key, values, is_limited| match is_limited {
+                true => Layout::new(table, keyspace).index_entry(index, key, values).map(|(entry, _)| entry),
+                false => Layout::new(table, keyspace).long_index_entry(index, key, values),
+            };
+            let storage = tablet::Options {
+                index_key,
+                bind_rules: options.bind_rules,
+                core: id,
+                sequencer,
+                log,
+                lsm,
+                transactions,
+                raft: replication,
+                catalog,
+            };
+            let tablets = TabletSet::open(env.clone(), storage).await?;
+            let budget = Budget::new(options.statements_bytes_max);
+            let scratch = Scratch::open(env.clone(), options.temporary_folder, budget).await?;
+            // A member gets its topology in `join`.
+            let mut topology =
+                tablets.local_id().map(|_| Topology::single(&node_name, requests_to.len() as u16)).unwrap_or_default();
+            topology.members.values_mut().for_each(|member| member.zone = options.zone);
+            let shard = Shard(Rc::new_cyclic(|parts: &Weak<Parts>| {
+                let (queues, dispatcher) =
+                    (requests_to.into_iter().zip(answers_to), parts.clone() as Weak<dyn Dispatcher>);
+                let router = Router::new(tablets.clone(), queues, options.encode_all, topology, dispatcher);
+                let control = Control::new(router.clone());
+                let (kv, fragments) =
+                    (Kv::new(router.clone(), control.clone()), Fragments::new(router.clone(), scratch));
+                let (listeners, dispatch) = (Listeners::default(), Dispatch::default());
+                Parts { tablets, router, control, kv, fragments, listeners, dispatch, tasks: Tasks::new(env) }
+            }));
+            shard.tasks().spawn(TaskClass::Query, shard.clone().take_requests(requests));
+            shard.tasks().spawn(TaskClass::Query, shard.clone().take_answers(answers));
+            shard.recover().await?;
+            shard.tasks().spawn(TaskClass::Background, shard.clone().tick());
+            shard.tasks().spawn(TaskClass::Background, shard.tablets().clone().collect_dropped_data());
+            let router = shard.router().clone();
+            let scrubbing = shard.tablets().clone().scrub(move || router.topology().settings, shard.count());
+            shard.tasks().spawn(TaskClass::Background, scrubbing);
+            shard.tasks().spawn(TaskClass::Replication, disk_watch::run(shard.router().clone()));
+            Ok(shard)
+        })
     }
 
     /// Resolves what the log has left in doubt, and waits for the other cores to do the same.
@@ -208,24 +218,28 @@ impl Shard {
     }
 
     /// Makes this core part of a cluster. The transport's handler is a [`Server`]; for `first` see [`Control::join`].
-    pub async fn join(
-        &self,
+    pub fn join<'a>(
+        &'a self,
         transport: Transport,
         topology: Arc<Topology>,
         options: NodeOptions,
-        first: &OnceLock<Arc<Topology>>,
-    ) -> Result<()> {
-        let network = self.router().open_network(transport, topology, options);
-        self.control().join(network.clone(), first, self.tasks()).await?;
-        self.kv().watch_cluster(network, self.tasks());
-        Ok(())
+        first: &'a OnceLock<Arc<Topology>>,
+    ) -> Boxed<'a, Result<()>> {
+        boxed(async move {
+            let network = self.router().open_network(transport, topology, options);
+            self.control().join(network.clone(), first, self.tasks()).await?;
+            self.kv().watch_cluster(network, self.tasks());
+            Ok(())
+        })
     }
 
     /// Stops taking requests, and closes the trees and the log. Everything acknowledged is durable, and the next start rolls back
     /// what is open. All sessions must have ended.
-    pub async fn close(&self) -> Result<()> {
-        self.tasks().cancel().await;
-        self.tablets().close().await
+    pub fn close(&self) -> Boxed<'_, Result<()>> {
+        boxed(async move {
+            self.tasks().cancel().await;
+            self.tablets().close().await
+        })
     }
 
     /// The tablets of this core.

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// What the first core reports of its whole node.
-pub(crate) trait NodeReporter {
+pub trait NodeReporter {
     fn metrics(&self, shard: &Shard) -> NodeMetrics;
     fn history(&self, request: &HistoryRequest) -> History;
 }

@@ -4,7 +4,7 @@
 
 use super::Shard;
 use crate::{
-    base::{batch::Batch, ids::ShardId, protobuf::Encoding, sqlstate::SqlState},
+    base::{batch::Batch, boxed::boxed, ids::ShardId, protobuf::Encoding, sqlstate::SqlState},
     catalog::CLUSTER_SYSTEM_TABLET,
     cluster::Change,
     env::TaskClass,
@@ -132,7 +132,7 @@ async fn answer(shard: &Shard, asked: &transport::Request, address: Address, req
     let (router, Address { tablet, is_forwarded }) = (shard.router(), address);
     if is_forwarded {
         shard.sequencer().shared().saw(request.timestamp());
-        return Box::pin(router.send(tablet, Origin::OtherNode, request)).await;
+        return boxed(router.send(tablet, Origin::OtherNode, request)).await;
     }
     let is_own = |change: &Change| matches!(change, Change::Join(joining) if joining.member.name == *asked.from.name);
     let to_system = |request| Box::pin(router.send(CLUSTER_SYSTEM_TABLET, Origin::ThisNode, request));
@@ -198,7 +198,7 @@ async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -
     let fragment: FragmentRequest = match read(shard, rest) {
         // The sender may have received a schema change first, and would use up its attempts before it arrives here.
         Err(error) if error.is_stale_catalog() && !error.has_outdated_sender() => {
-            Box::pin(shard.control().try_refresh_catalog()).await;
+            boxed(shard.control().try_refresh_catalog()).await;
             read(shard, rest)?
         }
         outcome => outcome?,

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::TransactionId,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -61,7 +62,7 @@ impl Tablet {
         change: impl FnOnce(Option<&[u8]>, &mut Vec<Write>) -> Result<R>,
     ) -> Result<(R, Option<Timestamp>)> {
         if self.is_replicated() {
-            Box::pin(self.confirm_change(&writer, row.snapshot, row.vouch)).await?;
+            boxed(self.confirm_change(&writer, row.snapshot, row.vouch)).await?;
         }
         let mut changing = RowChange {
             transactions: &self.transactions,
@@ -127,7 +128,7 @@ impl Tablet {
     }
 
     /// The values of keys; of the first ones only if they are long. With `is_confirmed` the caller has passed a read barrier.
-    pub(crate) async fn read_rows(
+    pub async fn read_rows(
         &self,
         view: &ReadView,
         keys: Vec<Vec<u8>>,
@@ -171,7 +172,7 @@ impl Tablet {
         let written = self.transactions.write(&writer, writes, tables).await;
         if skips_barrier && matches!(written, Err(Failure::Duplicate { .. })) {
             // Reporting a duplicate is a read of the latest state. Earlier writes are buffered, so the call must not be sent again.
-            Box::pin(self.read_barrier_for(writer.transaction)).await.map_err(interrupted)?;
+            boxed(self.read_barrier_for(writer.transaction)).await.map_err(interrupted)?;
         }
         written
     }

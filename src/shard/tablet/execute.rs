@@ -7,7 +7,7 @@ use super::{
     together,
 };
 use crate::{
-    base::{pack::Pack, time::Timestamp, write::Write},
+    base::{boxed::boxed, pack::Pack, time::Timestamp, write::Write},
     error::{Effect, Error, Result},
     storage::lsm::{Direction, ValueRef},
     txn::{Decision, Failure, KeyState, LoadStep, Look, ReadView, TableUse, Waiting, Whole, Writer},
@@ -169,7 +169,7 @@ impl Tablet {
                 self.buffer_writes(writer, writes, &tables).await.map(TabletReply::BufferWrites)
             }
             Started::Trying(writer, writes, tables) => {
-                Box::pin(self.try_writes(writer, writes, &tables)).await.map(TabletReply::TryWrites)
+                boxed(self.try_writes(writer, writes, &tables)).await.map(TabletReply::TryWrites)
             }
             Started::Waiting(TabletRequest::CommitOne(call)) => self.commit_one(call).await.map(TabletReply::CommitOne),
             Started::Waiting(TabletRequest::CommitTransaction(call)) => {
@@ -179,7 +179,7 @@ impl Tablet {
             Started::Waiting(TabletRequest::Prepare(call)) if self.appointee().is_none() => {
                 self.transactions.prepare(call.transaction, call.participants).await.map(TabletReply::Prepare)
             }
-            other => return Box::pin(self.finish_other(other)).await,
+            other => return boxed(self.finish_other(other)).await,
         };
         reply.map_err(|failure| self.error(failure))
     }
@@ -190,33 +190,33 @@ impl Tablet {
                 Err(Error::internal("a tablet call has no handler").into())
             }
             Started::Waiting(request) if request.must_survive_failover() && self.appointee().is_some() => {
-                Box::pin(self.execute_in_sync(request)).await
+                boxed(self.execute_in_sync(request)).await
             }
             Started::Waiting(TabletRequest::CommitChild(call)) => {
-                Box::pin(self.commit_child(call)).await.map(TabletReply::CommitChild)
+                boxed(self.commit_child(call)).await.map(TabletReply::CommitChild)
             }
             Started::Waiting(TabletRequest::GetVouched(call)) => {
-                Box::pin(self.get_vouched(call)).await.map(TabletReply::GetVouched)
+                boxed(self.get_vouched(call)).await.map(TabletReply::GetVouched)
             }
             Started::Waiting(TabletRequest::PrepareWithRow(call)) => {
-                Box::pin(self.prepare_with_row(call)).await.map(TabletReply::PrepareWithRow)
+                boxed(self.prepare_with_row(call)).await.map(TabletReply::PrepareWithRow)
             }
             Started::Waiting(TabletRequest::PrepareMany(call)) => {
-                return Box::pin(together::prepare(self, call)).await.map(TabletReply::PrepareMany);
+                return boxed(together::prepare(self, call)).await.map(TabletReply::PrepareMany);
             }
             Started::Waiting(TabletRequest::CommitMany(call)) => {
-                Ok(TabletReply::CommitMany(Box::pin(together::decide(self, call)).await))
+                Ok(TabletReply::CommitMany(boxed(together::decide(self, call)).await))
             }
             Started::Waiting(request) => self.execute(request).await,
             Started::Loading(writer, pack, tables, step) => {
                 self.read_barrier_for(writer.transaction).await?;
-                let loaded = Box::pin(self.transactions.load(&writer, pack, &tables, step)).await;
+                let loaded = boxed(self.transactions.load(&writer, pack, &tables, step)).await;
                 loaded.map(TabletReply::Load).map_err(|failure| self.load_error(failure).into())
             }
             Started::LockingKeys(writer, call) => {
                 self.read_barrier_for(writer.transaction).await?;
                 let calls::LockKeys { keys, request, tables, .. } = *call;
-                let states = Box::pin(self.transactions.lock_keys(&writer, keys, request, &tables.uses)).await;
+                let states = boxed(self.transactions.lock_keys(&writer, keys, request, &tables.uses)).await;
                 // Reporting a key as missing or taken is a read, which no commit proves.
                 if states.as_ref().is_ok_and(|states| states.iter().any(|state| *state != KeyState::Locked)) {
                     self.read_barrier().await?;
@@ -280,7 +280,7 @@ impl Tablet {
                 transactions.check_schema(&view, &[]).await.map(|()| TabletReply::ScanVersions(versions))
             }
             TabletRequest::LatestTimestamp(call) => {
-                Box::pin(self.latest_timestamp(call.key)).await.map(TabletReply::LatestTimestamp)
+                boxed(self.latest_timestamp(call.key)).await.map(TabletReply::LatestTimestamp)
             }
             TabletRequest::ConfirmCommits(call) => self.confirm_commits(call).await.map(TabletReply::ConfirmCommits),
             TabletRequest::Prepare(call) => {
@@ -295,7 +295,7 @@ impl Tablet {
             }) => {
                 transactions.check_plan(&tables)?;
                 let preparing = transactions.prepare_writes(transaction, snapshot, (writes, &tables), participants);
-                Box::pin(preparing).await.map(TabletReply::PrepareWrites)
+                boxed(preparing).await.map(TabletReply::PrepareWrites)
             }
             TabletRequest::Decide(call) => {
                 transactions.decide(call.transaction, call.decision, call.flush).await.map(TabletReply::Decide)
@@ -304,11 +304,11 @@ impl Tablet {
                 transactions.outcome(call.transaction).await.map(TabletReply::GetOutcome)
             }
             TabletRequest::RenewLocks(call) => transactions.renew_locks(call.transaction).map(TabletReply::RenewLocks),
-            TabletRequest::ReserveCommit(call) => Box::pin(transactions.reserve_commit(call.transaction, call.least))
-                .await
-                .map(TabletReply::ReserveCommit),
-            TabletRequest::Flush(_) => Ok(TabletReply::Flush(Box::pin(self.flush()).await?)),
-            other => Box::pin(self.migrate(other)).await,
+            TabletRequest::ReserveCommit(call) => {
+                boxed(transactions.reserve_commit(call.transaction, call.least)).await.map(TabletReply::ReserveCommit)
+            }
+            TabletRequest::Flush(_) => Ok(TabletReply::Flush(boxed(self.flush()).await?)),
+            other => boxed(self.migrate(other)).await,
         }
     }
 

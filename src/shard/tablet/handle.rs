@@ -7,6 +7,7 @@
 use super::{Replication, leader::Appointee, raft::FollowerTerm};
 use crate::{
     base::{
+        boxed::boxed,
         ids::{TabletId, TransactionId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -140,7 +141,7 @@ impl Tablet {
     pub async fn read_barrier_for(&self, transaction: TransactionId) -> Result<()> {
         if self.is_replicated() && !self.transactions.is_confirmed(transaction) {
             match self.appointee() {
-                Some(appointee) => Box::pin(appointee.admit_writer(transaction)).await?,
+                Some(appointee) => boxed(appointee.admit_writer(transaction)).await?,
                 None => self.read_barrier().await?,
             }
             self.transactions.note_confirmed(transaction);
@@ -158,7 +159,7 @@ impl Tablet {
     /// A read barrier that holds in a leader-follower tablet too.
     pub async fn strict_barrier(&self) -> Result<()> {
         match self.appointee() {
-            Some(appointee) => Box::pin(appointee.confirm_leadership()).await,
+            Some(appointee) => boxed(appointee.confirm_leadership()).await,
             None => self.read_barrier().await,
         }
     }
@@ -166,7 +167,7 @@ impl Tablet {
     /// The same, after which no failover loses what was committed before.
     pub async fn durable_barrier(&self) -> Result<()> {
         match self.appointee() {
-            Some(appointee) => Box::pin(appointee.replicate_all()).await,
+            Some(appointee) => boxed(appointee.replicate_all()).await,
             None => self.read_barrier().await,
         }
     }

@@ -26,7 +26,7 @@ pub mod leader;
 mod local;
 pub mod multi;
 pub mod raft;
-pub(crate) mod reads;
+pub mod reads;
 mod recovery;
 mod replication;
 mod report;

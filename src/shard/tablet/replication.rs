@@ -12,7 +12,7 @@ use super::{
     raft::{self, Recovered, Replicas},
 };
 use crate::{
-    base::ids::TabletId,
+    base::{boxed::boxed, ids::TabletId},
     env::Env,
     error::Result,
     storage::{log::Log, lsm::Lsm},
@@ -92,14 +92,14 @@ impl Replication {
     pub(super) async fn read_barrier(&self, tablet: TabletId) -> Result<()> {
         match self {
             Replication::Local(_) => Ok(()),
-            Replication::Raft(replicas) => Box::pin(replicas.confirm(tablet)).await,
+            Replication::Raft(replicas) => boxed(replicas.confirm(tablet)).await,
         }
     }
 
     pub(super) async fn recheck_lease(&self, tablet: TabletId) -> Result<()> {
         match self {
             Replication::Local(_) => Ok(()),
-            Replication::Raft(replicas) => Box::pin(replicas.confirm_again(tablet)).await,
+            Replication::Raft(replicas) => boxed(replicas.confirm_again(tablet)).await,
         }
     }
 

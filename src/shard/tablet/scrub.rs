@@ -4,6 +4,7 @@
 
 use super::TabletSet;
 use crate::{
+    base::boxed::boxed,
     cluster::{Settings, proto::RepairStatus},
     env::Env,
     error::{Error, Result},
@@ -87,7 +88,7 @@ impl Scrub {
                     self.read_bytes.update(|read| read + bytes);
                     wait_for(env, bytes, rate).await
                 };
-                let is_damaged = Box::pin(tree.verify(number, pace)).await?;
+                let is_damaged = boxed(tree.verify(number, pace)).await?;
                 self.damaged_files.update(|count| count + u64::from(is_damaged));
                 self.remaining_bytes.update(|left| left.saturating_sub(file_bytes));
             }

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         key,
         limits::{RECORD_ENCODED_KEY_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX, ROW_BYTES_MAX},
         sqlstate::SqlState,
@@ -144,7 +145,7 @@ impl Transactions {
         Counters::count(&self.0.statistics.lock_waits);
         let now = self.0.env.now();
         let left = deadline.get_or_insert(now + ADMISSION_WAIT_MAX).saturating_sub(now);
-        let opened = if left.is_zero() { None } else { Box::pin(self.0.env.timeout(left, gate.wait())).await };
+        let opened = if left.is_zero() { None } else { boxed(self.0.env.timeout(left, gate.wait())).await };
         opened.ok_or_else(|| {
             let error = Error::new(SqlState::LOCK_NOT_AVAILABLE, "the table has been locked for too long");
             error.with_hint("End the transaction that is changing the table, and try again.").into()

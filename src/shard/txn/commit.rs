@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{StorageId, TransactionId},
         limits::ROW_BYTES_MAX,
         lock_mode::LockMode,
@@ -82,7 +83,7 @@ impl Transactions {
             if is_kept_off || is_outdated() || self.check_tables(None, tables)?.is_some() {
                 return Ok(Whole::Locked(writes));
             }
-            return Box::pin(self.commit_or_give_back(snapshot, writes, tables)).await;
+            return boxed(self.commit_or_give_back(snapshot, writes, tables)).await;
         }
         let mut waits = 0;
         loop {
@@ -98,7 +99,7 @@ impl Transactions {
                     waits += 1;
                     self.wait(obstacle).await?;
                 }
-                Tried::Read => return Box::pin(self.commit_or_give_back(snapshot, writes, tables)).await,
+                Tried::Read => return boxed(self.commit_or_give_back(snapshot, writes, tables)).await,
             }
         }
     }

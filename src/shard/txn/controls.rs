@@ -143,7 +143,7 @@ impl Broken {
     /// Whether a test has chosen to break this rule. Integration tests link the library without `cfg(test)`, so debug assertions
     /// also mark a test build. A Cargo feature would compile the library once more.
     #[inline]
-    pub(crate) fn is_selected(self, selected: Option<Broken>) -> bool {
+    pub fn is_selected(self, selected: Option<Broken>) -> bool {
         cfg!(any(test, debug_assertions)) && selected == Some(self)
     }
 }

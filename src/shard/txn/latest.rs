@@ -88,7 +88,7 @@ impl Transactions {
     }
 
     /// Whether the tree has every acknowledged change of a range, and no partition has come or gone after `snapshot`.
-    pub(crate) fn is_settled(&self, range: &super::scan::Range, snapshot: Timestamp) -> bool {
+    pub fn is_settled(&self, range: &super::scan::Range, snapshot: Timestamp) -> bool {
         self.commit_in_range(&ReadView::at(Timestamp::MAX), range).is_none()
             && self.ownership_now().is_none_or(|ownership| ownership.committed_at() <= snapshot)
     }

@@ -10,7 +10,7 @@ use super::{
     lock_names::{ADVISORY_NAMES, is_advisory},
     state::Open,
 };
-use crate::base::limits::ADVISORY_LEASE;
+use crate::base::{boxed::boxed, limits::ADVISORY_LEASE};
 use std::time::Duration;
 
 /// The second is for clocks that run at different rates, and for the holder to close its connection.
@@ -43,7 +43,7 @@ impl Transactions {
         let left = self.earlier_leases_left();
         let patience = writer.patience.map_or(left, |patience| patience.min(left));
         if !patience.is_zero() {
-            Box::pin(self.0.env.sleep(patience)).await;
+            boxed(self.0.env.sleep(patience)).await;
         }
         if patience < left { Err(lock_timeout()) } else { Ok(()) }
     }

@@ -26,7 +26,7 @@ use super::{
     write::{Obstacle, Tried, Writer},
 };
 use crate::{
-    base::{ids::TransactionId, lock_mode::LockMode, pack::Pack, time::Timestamp},
+    base::{boxed::boxed, ids::TransactionId, lock_mode::LockMode, pack::Pack, time::Timestamp},
     cluster::proto::PendingLoad,
     error::Error,
     storage::lsm::{Bulk, BulkRow, Look, Newest, Resolution, Sstable, View},
@@ -547,7 +547,7 @@ impl Transactions {
                 return Ok(());
             }
             for installed in &installed {
-                Box::pin(self.0.lsm.saved(installed)).await?;
+                boxed(self.0.lsm.saved(installed)).await?;
             }
             let mut record = self.0.record.borrow_mut();
             Encoder::loaded(&mut record, self.0.lsm.extent());

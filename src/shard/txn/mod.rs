@@ -121,7 +121,7 @@ pub use load::LoadStep;
 pub use lock_keys::{KeyState, LockRequest};
 pub use lock_names::{AdvisoryKey, LockInfo, LockTarget};
 pub use newest_catalog::NewestCatalog;
-pub(crate) use offline::OfflineReplica;
+pub use offline::OfflineReplica;
 #[doc(hidden)]
 pub use ownership::{MigrationToken as Courier, Ownership as Holdings};
 pub use ownership::{MigrationToken, Ownership, Span};
@@ -129,7 +129,6 @@ pub use pages::{Page, Wanted};
 pub use partition_maps::PartitionMap;
 pub use peer_clocks::PeerClocks;
 pub use read::Look;
-#[cfg(test)]
 pub use record::Encoder;
 pub use record::{Decision, Record, Writes};
 pub use recover::{needed_from, release_when_flushed};
@@ -359,7 +358,7 @@ impl Transactions {
 
     /// Whether a test has left a rule out.
     #[inline]
-    pub(crate) fn is_broken(&self, rule: Broken) -> bool {
+    pub fn is_broken(&self, rule: Broken) -> bool {
         rule.is_selected(self.0.options.broken)
     }
 
@@ -510,7 +509,7 @@ impl Transactions {
     }
 
     /// Fails once the replica leads no more ([`Transactions::step_down`]).
-    pub(crate) fn check_leads(&self) -> Result<(), Failure> {
+    pub fn check_leads(&self) -> Result<(), Failure> {
         if self.0.closed.get() { Err(journal::leads_no_more().into()) } else { Ok(()) }
     }
 }

@@ -55,7 +55,7 @@ impl NewestCatalog {
     }
 
     /// Keeps all versions until the first catalog is installed: a starting node does not know its checkpoints yet.
-    pub(crate) fn hold(&self) {
+    pub fn hold(&self) {
         let state = self.lock();
         if state.catalog.version() == 0 {
             self.floor.store(1, Ordering::SeqCst);
@@ -77,7 +77,7 @@ impl NewestCatalog {
     }
 
     /// Takes a committed catalog if it is newer, and keeps the delta for other nodes.
-    pub(crate) fn record(&self, catalog: &Arc<Catalog>) -> Result<()> {
+    pub fn record(&self, catalog: &Arc<Catalog>) -> Result<()> {
         let mut state = self.lock();
         if catalog.version() > state.catalog.version() {
             let delta = Delta::between(&state.catalog, catalog)?;
@@ -88,7 +88,7 @@ impl NewestCatalog {
     }
 
     /// Applies a delta if it leads from this catalog to a newer one. Returns the newest catalog in any case.
-    pub(crate) fn apply(&self, delta: Delta) -> Result<Arc<Catalog>> {
+    pub fn apply(&self, delta: Delta) -> Result<Arc<Catalog>> {
         let mut state = self.lock();
         if delta.version > state.catalog.version()
             && let Some(catalog) = delta.applied_to(&state.catalog)?
@@ -100,7 +100,7 @@ impl NewestCatalog {
     }
 
     /// The delta from an older version to this catalog, if the log reaches back so far.
-    pub(crate) fn since(&self, base: u64) -> Option<Delta> {
+    pub fn since(&self, base: u64) -> Option<Delta> {
         self.lock().log.since(base)
     }
 

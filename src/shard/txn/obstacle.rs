@@ -10,7 +10,7 @@ use super::{
     write::{Obstacle, Tried, Writer, take_lock},
 };
 use crate::{
-    base::{ids::TransactionId, limits::LOCK_WAITERS_MAX, lock_mode::LockMode, time::Timestamp},
+    base::{boxed::boxed, ids::TransactionId, limits::LOCK_WAITERS_MAX, lock_mode::LockMode, time::Timestamp},
     storage::lsm::{Newest, Resolution},
 };
 use std::{cell::Cell, mem, rc::Rc, time::Duration};
@@ -85,9 +85,9 @@ impl Transactions {
     pub(super) async fn wait_for(&self, writer: &Writer, obstacle: Obstacle) -> Result<(), Failure> {
         match obstacle {
             Obstacle::Lock(..) | Obstacle::Version(_) if writer.patience == Some(Duration::ZERO) => Err(stale()),
-            Obstacle::Lock(key, mode) => Box::pin(self.wait_for_lock(writer, key, mode)).await,
-            Obstacle::Version(version) => Box::pin(self.wait_for_version(writer, version)).await,
-            Obstacle::Fence { table, owner, gone } => Box::pin(self.wait_for_fence(writer, (table, owner, gone))).await,
+            Obstacle::Lock(key, mode) => boxed(self.wait_for_lock(writer, key, mode)).await,
+            Obstacle::Version(version) => boxed(self.wait_for_version(writer, version)).await,
+            Obstacle::Fence { table, owner, gone } => boxed(self.wait_for_fence(writer, (table, owner, gone))).await,
             // That ends by itself.
             commit @ Obstacle::Commit(_) => self.wait(commit).await,
         }

@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// What one replica knows of a distributed transaction.
 #[derive(Default)]
-pub(crate) struct Participation {
+pub struct Participation {
     /// Empty if only the decision is left.
     pub participants: Vec<TabletId>,
     pub proposed: Timestamp,
@@ -27,7 +27,7 @@ pub(crate) struct Participation {
 }
 
 /// The tree of a replica with its log applied. It takes the memory that the replica's memtables took.
-pub(crate) struct OfflineReplica {
+pub struct OfflineReplica {
     follower: Follower,
     /// All that are in the log or carried by the tree, including forgotten ones.
     pub transactions: BTreeMap<TransactionId, Participation>,

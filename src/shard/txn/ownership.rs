@@ -89,7 +89,7 @@ impl Ownership {
     }
 
     /// Whether the tablet has owned a position in any period that it remembers.
-    pub(crate) fn has_owned(&self, keyspace: KeyspaceId, position: &[u8]) -> bool {
+    pub fn has_owned(&self, keyspace: KeyspaceId, position: &[u8]) -> bool {
         self.keyspaces.get(&keyspace).into_iter().flatten().any(|period| period.owned.contains(position))
     }
 

@@ -4,7 +4,7 @@ use super::{
     Broken, Failure, ReadView, Transactions, buffer::Own, gate::Gate, pending::Pending, scan::Range, state::Counters,
 };
 use crate::{
-    base::{key, time::Timestamp},
+    base::{boxed::boxed, key, time::Timestamp},
     storage::lsm::{Cached, ValueRef, View},
 };
 use std::ops::Bound;
@@ -38,7 +38,7 @@ impl Transactions {
         if let Look::Value(value) | Look::Own(value) = self.look_with(view, key, &mut once)? {
             return Ok(value.flatten());
         }
-        let value = Box::pin(self.await_version(view, key)).await?;
+        let value = boxed(self.await_version(view, key)).await?;
         // An abort during the read lets the tree drop the transaction's provisional versions.
         self.check_own_writes(view)?;
         Ok(value.and_then(|value| once(&value)))
@@ -88,7 +88,7 @@ impl Transactions {
     pub async fn get_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<ValueRef>, Failure> {
         match self.look_version(view, key)? {
             Some(version) => Ok(version),
-            None => Box::pin(self.await_version(view, key)).await,
+            None => boxed(self.await_version(view, key)).await,
         }
     }
 

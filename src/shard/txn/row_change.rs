@@ -9,7 +9,7 @@ use super::{
     write::{Tried, take_lock},
 };
 use crate::{
-    base::{lock_mode::LockMode, time::Timestamp, write::Write},
+    base::{boxed::boxed, lock_mode::LockMode, time::Timestamp, write::Write},
     storage::lsm::{Newest, Resolution, ValueRef},
 };
 
@@ -45,7 +45,7 @@ impl RowChange<'_> {
         transactions.0.lsm.throttle().await;
         let row = match self.try_read()? {
             Some(row) => row,
-            None => Row::Copy(Box::pin(self.read()).await?),
+            None => Row::Copy(boxed(self.read()).await?),
         };
         let mut writes = Vec::new();
         let (reply, newest) = match row {

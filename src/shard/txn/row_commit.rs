@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::TransactionId,
         limits::ROW_BYTES_MAX,
         lock_mode::LockMode,
@@ -110,7 +111,7 @@ impl<'a> RowCommit<'a> {
                     transactions.newest(&key).await?;
                     continue;
                 }
-                Err(Stop::Queue) => match Box::pin(self.queue(patience)).await {
+                Err(Stop::Queue) => match boxed(self.queue(patience)).await {
                     Ok(()) => continue,
                     Err(_) => break,
                 },

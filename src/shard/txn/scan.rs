@@ -252,7 +252,7 @@ impl Scan {
     }
 
     /// Bytes of blocks and own writes that it keeps in memory.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         let own = |overlay: &Overlay| {
             let next = overlay.next.as_ref().and_then(|(_, value)| value.as_ref());
             overlay.current.1.len() + next.map_or(0, Vec::len)

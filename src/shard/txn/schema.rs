@@ -19,7 +19,7 @@
 
 use super::{Broken, Failure, ReadView, TableUse, TableUses, Transactions, failure::table_changed};
 use crate::{
-    base::{ids::TableId, limits::SUPERSEDED_SCHEMAS_MAX, sqlstate::SqlState, time::Timestamp},
+    base::{boxed::boxed, ids::TableId, limits::SUPERSEDED_SCHEMAS_MAX, sqlstate::SqlState, time::Timestamp},
     catalog::{Catalog, Index, IndexState, Table},
     error::Error,
 };
@@ -166,7 +166,7 @@ impl Transactions {
         let Some(schema) = view.schema.filter(|_| checks) else { return Ok(()) };
         let closed = self.0.state.borrow().fences.closed();
         if let Some(closed) = closed {
-            Box::pin(self.0.env.timeout(CATALOG_WAIT_MAX, closed.wait())).await.ok_or_else(catalog_unknown)?;
+            boxed(self.0.env.timeout(CATALOG_WAIT_MAX, closed.wait())).await.ok_or_else(catalog_unknown)?;
             self.check_leads()?;
         }
         let catalog = self.0.catalog.borrow();

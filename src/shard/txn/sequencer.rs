@@ -110,12 +110,12 @@ impl Sequencer {
     }
 
     /// The values of sequences that the node has reserved.
-    pub(crate) fn sequence_blocks(&self) -> &crate::catalog::sequence_blocks::SequenceBlocks {
+    pub fn sequence_blocks(&self) -> &crate::catalog::sequence_blocks::SequenceBlocks {
         &self.sequence_blocks
     }
 
     /// The storages of the node's temporary tables.
-    pub(crate) fn temporary_storages(&self) -> &crate::catalog::temporary_rows::TemporaryStorages {
+    pub fn temporary_storages(&self) -> &crate::catalog::temporary_rows::TemporaryStorages {
         &self.temporary_storages
     }
 

@@ -1,10 +1,9 @@
 //! Writing within an open transaction: the key's lock, conflict checks, then the buffer.
 //!
-//! A write is checked once, when it is made; from then on the transaction holds the key's lock, and whoever commits the key
-//! without taking locks dooms it. So commit reads nothing. A write of a key whose newest version is later than the
-//! transaction's snapshot is refused as *stale*: the lock is kept, so that the statement may be run again at a later
-//! snapshot and then meets nobody else. A row's lock and check also cover its own index entries (`entries.rs`).
-//! Start with [`Transactions::write`]; `obstacle.rs` waits for locks.
+//! A write is checked once, when it is made; from then on the transaction holds the key's lock, and whoever commits the key without taking locks
+//! dooms it. So commit reads nothing. A write of a key whose newest version is later than the transaction's snapshot is refused as *stale*: the lock
+//! is kept, so that the statement may be run again at a later snapshot and then meets nobody else. A row's lock and check also cover its own index
+//! entries (`entries.rs`). Start with [`Transactions::write`]; `obstacle.rs` waits for locks.
 
 use super::{
     Failure, TableUse, TableUses, Transactions,
@@ -22,6 +21,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, TransactionId},
         limits::{KEY_BYTES_MAX, TOKEN_KEY_BYTES_MAX},
         lock_mode::{LockMode, LockModes},
@@ -153,7 +153,7 @@ impl Transactions {
         self.check_writes(&writes)?;
         if self.is_paused() && self.is_large(writer.transaction, 0) {
             // Nothing is spilled during a pause.
-            Box::pin(self.resumed()).await;
+            boxed(self.resumed()).await;
         }
         self.admit(writer, tables).await?;
         self.0.lsm.throttle().await;
@@ -192,7 +192,7 @@ impl Transactions {
                 }
             }
         }
-        if done == writes.len() { Ok(()) } else { Box::pin(self.write_rest(writer, writes, done)).await }
+        if done == writes.len() { Ok(()) } else { boxed(self.write_rest(writer, writes, done)).await }
     }
 
     /// Goes on after the writes that needed no wait.
@@ -202,7 +202,7 @@ impl Transactions {
         while let Some(write) = writes.next() {
             let (number, next) = (count - writes.len() - 1, writes.as_slice().first());
             if matches!(write.kind, WriteKind::Lock) && next.is_some_and(|next| next.key == write.key) {
-                Box::pin(self.lock_for_key_change(writer, write.key)).await.map_err(Failure::interrupted)?;
+                boxed(self.lock_for_key_change(writer, write.key)).await.map_err(Failure::interrupted)?;
             } else if let Err(failure) = self.write_next(writer, number, write, &mut writes).await {
                 return Err(self.lock_ahead(writer, failure, writes));
             }
@@ -283,7 +283,7 @@ impl Transactions {
 
     /// The newest version of a key, from disk if it must be.
     pub(super) async fn newest(&self, key: &[u8]) -> Result<Newest, Failure> {
-        Ok(match Box::pin(self.0.lsm.newest(key)).await? {
+        Ok(match boxed(self.0.lsm.newest(key)).await? {
             Some((at, live)) => Newest::Version { at, live },
             None => Newest::Absent,
         })
@@ -496,7 +496,7 @@ impl Transactions {
         }
     }
 
-    pub(crate) fn row_bytes_max(&self) -> usize {
+    pub fn row_bytes_max(&self) -> usize {
         self.0.options.row_bytes_max
     }
 

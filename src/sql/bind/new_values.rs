@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-pub(crate) use super::ddl::{exclusion_index, modes::no_unique};
+pub use super::ddl::{exclusion_index, modes::no_unique};
 
 /// The value of a column that was just added to a table, before its domain is checked.
 pub fn added_value(table: &Table, column: &Column, context: &BindContext<'_>) -> Result<Expr> {

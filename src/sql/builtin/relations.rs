@@ -37,7 +37,7 @@ impl Relation {
     }
 
     /// The error for a statement that would change its definition, or its rows.
-    pub(crate) fn refusal(&self, changes_rows: bool) -> Error {
+    pub fn refusal(&self, changes_rows: bool) -> Error {
         let name = self.name;
         match changes_rows {
             _ if self.is_table() => Error::new(

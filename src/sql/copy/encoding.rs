@@ -49,7 +49,7 @@ impl Encoding {
     }
 
     /// Converts the UTF-8 in `out` from `start` on. Fails with 22P05 for a character that this encoding lacks.
-    pub(crate) fn encode(self, out: &mut Vec<u8>, start: usize) -> Result<()> {
+    pub fn encode(self, out: &mut Vec<u8>, start: usize) -> Result<()> {
         if self == Encoding::Utf8 || out[start..].is_ascii() {
             return Ok(());
         }
@@ -90,7 +90,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
 }
 
 /// The bytes as text, or 22021 with the first ones that are wrong.
-pub(crate) fn checked_text(bytes: &[u8]) -> Result<&str> {
+pub fn checked_text(bytes: &[u8]) -> Result<&str> {
     let text = std::str::from_utf8(bytes);
     let valid = text.map_or_else(|error| error.valid_up_to(), str::len);
     match (text, memchr::memchr(0, &bytes[..valid])) {

@@ -21,7 +21,7 @@ mod tests;
 pub use columns::BatchEncoder;
 pub use direct::{Direct, Made};
 pub use encoding::Encoding;
-pub(crate) use encoding::checked_text;
+pub use encoding::checked_text;
 pub use read::{Fields, Reader};
 pub use write::Writer;
 

@@ -23,7 +23,7 @@ pub struct Fields {
     /// Start and end of each field in `bytes`; `None` for NULL.
     pub(super) spans: Vec<Option<(usize, usize)>>,
     /// The numbers of the fields that ask for their default. They are NULL in `spans`.
-    pub(crate) defaults: Vec<usize>,
+    pub defaults: Vec<usize>,
 }
 
 impl Fields {
@@ -49,7 +49,7 @@ impl Fields {
     }
 
     /// Empties it, and gives back the memory of a long row.
-    pub(crate) fn release(&mut self) {
+    pub fn release(&mut self) {
         self.clear();
         self.bytes.shrink_to(LONG_BYTES);
     }
@@ -141,12 +141,12 @@ impl Reader {
     }
 
     /// The same for a node that stores only shorter rows.
-    pub(crate) fn with_row_bytes_max(self, row_bytes_max: usize) -> Reader {
+    pub fn with_row_bytes_max(self, row_bytes_max: usize) -> Reader {
         Reader { line_bytes_max: line_bytes_max(row_bytes_max), ..self }
     }
 
     /// Bytes that were fed and are not used yet.
-    pub(crate) fn pending_bytes(&self) -> usize {
+    pub fn pending_bytes(&self) -> usize {
         self.pending.len() - self.used
     }
 

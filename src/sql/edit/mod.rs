@@ -6,8 +6,8 @@
 pub mod alter;
 mod cascade;
 pub mod comment;
-pub(crate) mod configuration_uses;
-pub(crate) mod dependent_indexes;
+pub mod configuration_uses;
+pub mod dependent_indexes;
 mod describe;
 mod dispatch;
 pub mod drop;

@@ -11,7 +11,7 @@
 //!
 //! Start at [`Script`].
 
-pub(crate) mod body;
+pub mod body;
 mod collation;
 mod copy;
 mod cursor;
@@ -29,7 +29,7 @@ mod lists;
 mod locking;
 pub(super) mod markers;
 pub(crate) mod modifiers;
-pub(crate) mod normalize;
+pub mod normalize;
 pub(crate) mod objects;
 mod operand;
 pub(crate) mod plpgsql;

@@ -28,7 +28,7 @@ impl Script {
     }
 
     /// The same for statements of a function's body.
-    pub(crate) fn with_variables(text: &str, variables: Variables) -> Result<Script> {
+    pub fn with_variables(text: &str, variables: Variables) -> Result<Script> {
         let mut source = Source::new(text);
         source.variables = variables;
         let source = Arc::new(source);

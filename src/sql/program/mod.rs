@@ -3,16 +3,15 @@
 //! The planner chooses a program once and stores it with the statement, beside the general plan. A program may give up before it
 //! has had any effect, and the general plan then runs. With `distdb.row_programs = off` the planner chooses none.
 
-pub mod change;
 mod compile_write;
-mod integers;
 mod key;
 mod parent;
 pub mod read;
-mod scalar;
 mod simple;
 mod write;
 
+pub use distdb_exec::sql::program::change;
+use distdb_exec::sql::program::{covered, integers, scalar};
 pub use key::{KeyFormat, KeyTemplate, Operand};
 pub use parent::Parent;
 pub use read::ReadProgram;

@@ -3,16 +3,17 @@
 //! Every step works on all rows at once, which are few. `coordinator/execution/program` runs them.
 
 mod compile;
-pub(crate) mod covered;
 mod key_list;
 mod one_row;
 mod range;
 
-pub(crate) use compile::{NODES_MAX, distinct_columns, plain_query, term};
-pub(crate) use key_list::KeyList;
-pub(crate) use one_row::OneRow;
-pub(crate) use range::{KeyBounds, RangeRead, Route};
+pub use compile::term;
+pub use compile::{NODES_MAX, distinct_columns, plain_query};
+pub use key_list::KeyList;
+pub use one_row::OneRow;
+pub use range::{KeyBounds, RangeRead, Route};
 
+use super::covered::Covered;
 use super::{KeyFormat, Operand};
 use crate::{
     base::{
@@ -30,7 +31,6 @@ use crate::{
         statement::Statement,
     },
 };
-use covered::Covered;
 use std::sync::{
     Arc,
     atomic::{AtomicU32, Ordering::Relaxed},
@@ -42,28 +42,28 @@ const PAUSE_RUNS: u32 = 32;
 /// A compiled query.
 #[derive(Debug)]
 pub struct ReadProgram {
-    pub(crate) chain: Chain,
+    pub chain: Chain,
     /// It has expressions to evaluate, so it needs a context and fibers.
-    pub(crate) evaluates: bool,
+    pub evaluates: bool,
     /// A transaction remembers one of its reads as a scan, with the context.
-    pub(crate) has_scans: bool,
+    pub has_scans: bool,
     /// It is that of a [`PointRead`](crate::sql::plan::PointRead), which needs no snapshot and has no general plan.
-    pub(crate) is_point: bool,
+    pub is_point: bool,
     /// It has no side effects, and reads neither subqueries nor multi-leader tables.
-    pub(crate) is_plain: bool,
+    pub is_plain: bool,
     /// It reads one row by its primary key, and one of its filters locks that row. It is not plain then.
-    pub(crate) locks: bool,
+    pub locks: bool,
     /// For FOR UPDATE by primary key: what the batch of a pipeline runs in its place.
-    pub(crate) lock: Option<Arc<super::ChangeProgram>>,
+    pub lock: Option<Arc<super::ChangeProgram>>,
     /// It reads a list of keys, a token or a union. That takes a snapshot, and may prove long.
-    pub(crate) reads_lists: bool,
+    pub reads_lists: bool,
     /// The runs that are left to the general plan.
     pause: AtomicU32,
 }
 
 /// Rows of one table, and what is done with them.
 #[derive(Debug)]
-pub(crate) struct Chain {
+pub struct Chain {
     /// For a union, that of its first part.
     pub source: Source,
     pub access: Access,
@@ -94,7 +94,7 @@ impl Chain {
 
 /// The recursive term of a WITH query: what is done with the rows of its work table.
 #[derive(Debug)]
-pub(crate) struct Term {
+pub struct Term {
     /// Of the work table.
     pub types: Vec<DataType>,
     pub steps: Vec<Step>,
@@ -106,7 +106,7 @@ pub(crate) struct Term {
 
 /// The index that is read, and how its entries become rows.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
+pub struct Source {
     pub table: Arc<Table>,
     pub index: IndexId,
     /// The stored columns to read, and for each its type and its value in rows that are older than it.
@@ -124,7 +124,7 @@ pub(crate) struct Source {
 
 /// Which entries are read.
 #[derive(Debug)]
-pub(crate) enum Access {
+pub enum Access {
     Key(KeyRead),
     Range(Box<RangeRead>),
     Keys(Box<KeyList>),
@@ -136,7 +136,7 @@ pub(crate) enum Access {
 
 /// One entry of the primary key or of a unique index.
 #[derive(Debug)]
-pub(crate) struct KeyRead {
+pub struct KeyRead {
     format: KeyFormat,
     inputs: Vec<Input>,
 }
@@ -152,7 +152,7 @@ enum Input {
 
 /// The values of the inputs in one run.
 #[derive(Clone, Copy)]
-pub(crate) struct Arguments<'a> {
+pub struct Arguments<'a> {
     pub parameters: &'a [Value],
     pub computed: &'a [Value],
     pub joined: &'a Value,
@@ -160,7 +160,7 @@ pub(crate) struct Arguments<'a> {
 
 /// A change of the rows so far.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub enum Step {
     Filter(Expr),
     /// Keeps these columns, in this order. None is named twice.
     Pick(Vec<usize>),
@@ -173,14 +173,14 @@ pub(crate) enum Step {
 
 /// LIMIT and OFFSET.
 #[derive(Clone, Debug)]
-pub(crate) struct Limit {
+pub struct Limit {
     count: Option<Operand>,
     offset: Option<Operand>,
 }
 
 /// A join that finds few partners for each row.
 #[derive(Debug)]
-pub(crate) struct Join {
+pub struct Join {
     pub right: Chain,
     pub right_types: Vec<DataType>,
     /// The key that `right` reads, over the left row. Without one, there is one left row at most.
@@ -228,29 +228,29 @@ impl ReadProgram {
     }
 
     /// Whether each LIMIT and OFFSET is valid and lets some row through.
-    pub(crate) fn has_valid_limits(&self, parameters: &[Value]) -> bool {
+    pub fn has_valid_limits(&self, parameters: &[Value]) -> bool {
         !self.chain.steps.iter().any(|step| matches!(step, Step::Limit(limit) if limit.rows(parameters).is_none()))
     }
 
     /// Whether it may read too many rows for a program. If not, it gives one at most.
     #[inline]
-    pub(crate) fn may_prove_long(&self) -> bool {
+    pub fn may_prove_long(&self) -> bool {
         self.reads_lists || self.range().is_some()
     }
 
     /// Whether it has proved long a short time ago.
-    pub(crate) fn is_paused(&self) -> bool {
+    pub fn is_paused(&self) -> bool {
         self.pause.load(Relaxed) > 0
     }
 
     /// Counts a run of the statement, and tells whether it is to use the program.
-    pub(crate) fn is_due(&self) -> bool {
+    pub fn is_due(&self) -> bool {
         self.range().into_iter().for_each(RangeRead::count_run);
         self.pause.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1)).is_err()
     }
 
     /// Notes that it has proved long.
-    pub(crate) fn pause(&self) {
+    pub fn pause(&self) {
         self.pause.store(PAUSE_RUNS, Relaxed);
         self.range().into_iter().for_each(RangeRead::narrow);
     }
@@ -262,13 +262,13 @@ impl ReadProgram {
 
     /// The range that it begins with.
     #[inline]
-    pub(crate) fn range(&self) -> Option<&RangeRead> {
+    pub fn range(&self) -> Option<&RangeRead> {
         if let Access::Range(range) = &self.chain.access { Some(range) } else { None }
     }
 
     /// The key of a plain point read, if that takes no computing.
     #[inline]
-    pub(crate) fn plain_key(&self) -> Option<&KeyRead> {
+    pub fn plain_key(&self) -> Option<&KeyRead> {
         let Access::Key(key) = &self.chain.access else { return None };
         (self.is_point && self.is_plain && self.chain.source.computed.is_empty()).then_some(key)
     }
@@ -339,7 +339,7 @@ impl Source {
 
 /// Whether two values of a pair of [`Join::keys`] make their rows partners.
 #[inline]
-pub(crate) fn keys_match(one: &Value, other: &Value, data_type: DataType) -> bool {
+pub fn keys_match(one: &Value, other: &Value, data_type: DataType) -> bool {
     !one.is_null() && !other.is_null() && one.compare_as(other, data_type).is_eq()
 }
 

@@ -6,7 +6,7 @@
 
 pub(crate) mod acl;
 mod cache;
-pub(crate) mod class;
+pub mod class;
 mod columns;
 pub(crate) mod constraints;
 pub(crate) mod database;
@@ -19,11 +19,11 @@ pub mod functions;
 pub(crate) mod information;
 mod policies;
 pub(crate) mod privileges;
-pub(crate) mod relations;
+pub mod relations;
 mod roles;
 pub(crate) mod routines;
-pub(crate) mod row;
-pub(crate) mod show;
+pub mod row;
+pub mod show;
 mod statistics;
 pub(crate) mod statistics_objects;
 mod text_search;
@@ -32,10 +32,10 @@ mod viewer;
 
 pub use entries::SYSTEM_CATALOG;
 
-pub(crate) use super::builtin::placement;
+pub use super::builtin::placement;
 pub use super::builtin::relations::{INFORMATION_SCHEMA_OID, PG_CATALOG_OID, Relation, namespace_oid, relation};
-pub(crate) use cache::Cache;
-pub(crate) use viewer::Viewer;
+pub use cache::Cache;
+pub use viewer::Viewer;
 
 use super::{builtin::relations::all, expr::Context};
 use crate::{
@@ -84,7 +84,7 @@ const PROVIDERS: &[&[Provider]] = &[
 
 impl Relation {
     /// Its rows for a session.
-    pub(crate) fn rows(&self, context: &Context) -> Vec<Row> {
+    pub fn rows(&self, context: &Context) -> Vec<Row> {
         self.rows_for(&Viewer::of(context))
     }
 
@@ -98,7 +98,7 @@ impl Relation {
     }
 
     /// Some of its rows as batches of all its columns, followed by `tableoid` and `xmin`.
-    pub(crate) fn batches(&self, rows: Vec<Row>) -> Result<Vec<Batch>> {
+    pub fn batches(&self, rows: Vec<Row>) -> Result<Vec<Batch>> {
         let types = || self.columns.iter().map(|column| column.1).chain([DataType::of(TypeKind::Oid); 2]);
         let (unset, mut batches) = (self.unset_values(), Vec::<Batch>::new());
         for row in rows {
@@ -128,7 +128,7 @@ impl Relation {
 }
 
 /// A system relation by its name as `schema.name`.
-pub(crate) fn find(name: &str) -> Result<&'static Relation> {
+pub fn find(name: &str) -> Result<&'static Relation> {
     let found = name.split_once('.').and_then(|(schema, name)| relation(Some(schema), name));
     found.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")))
 }
@@ -154,7 +154,7 @@ pub fn batches(rows: Vec<Vec<Value>>, columns: &[usize], types: &[DataType]) -> 
 }
 
 /// These columns of some batches.
-pub(crate) fn projected(whole: &[Batch], columns: &[usize]) -> Vec<Batch> {
+pub fn projected(whole: &[Batch], columns: &[usize]) -> Vec<Batch> {
     let project = |batch: &Batch| Batch {
         rows: batch.rows,
         columns: columns.iter().filter_map(|&column| batch.columns.get(column).cloned()).collect(),

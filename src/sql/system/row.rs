@@ -12,6 +12,7 @@ use crate::{
 };
 
 /// Makes a [`Row`] of `column: value` pairs.
+#[macro_export]
 macro_rules! row {
     ($($column:ident: $value:expr),* $(,)?) => {
         $crate::sql::system::row::Row::new(vec![
@@ -19,7 +20,7 @@ macro_rules! row {
         ])
     };
 }
-pub(crate) use row;
+pub use row;
 
 /// Some columns of a row. An empty name stands for the column after the previous one.
 #[derive(Clone, Default)]

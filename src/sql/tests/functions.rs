@@ -1,11 +1,17 @@
 //! Functions, operators and casts against a golden file of what PostgreSQL 15 answers.
 
-use super::{Context, constant, evaluate, testing};
+use super::notation;
 use crate::base::{batch::Batch, types::DataType, value::Value};
+use crate::error::{Error, Result};
+use crate::sql::{
+    expr::{Context, constant, convert, evaluate},
+    system::SYSTEM_CATALOG,
+};
 
-const GOLDEN: &str = include_str!("testdata/functions.txt");
+const GOLDEN: &str = include_str!("../testdata/functions.txt");
 
 fn cases() -> impl Iterator<Item = (&'static str, &'static str)> {
+    SYSTEM_CATALOG.install();
     let lines = GOLDEN.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| line.split_once(" => ").unwrap_or_else(|| (line.trim_end_matches(" =>"), "")))
 }
@@ -16,9 +22,9 @@ fn constants_are_as_in_postgresql() {
     let context = Context::default();
     let mut wrong = Vec::new();
     for (text, expected) in cases() {
-        let shown = match testing::parse(text) {
-            Ok(expr) => testing::shown(constant(&expr, &context), expr.data_type()),
-            Err(error) => testing::failure(&error),
+        let shown = match notation::parse(text) {
+            Ok(expr) => show(constant(&expr, &context), expr.data_type()),
+            Err(error) => failure(&error),
         };
         if shown != expected {
             wrong.push(format!("{text}\n   expected {expected}\n   found    {shown}"));
@@ -32,9 +38,9 @@ fn constants_are_as_in_postgresql() {
 fn columns_give_what_constants_give() {
     let context = Context::default();
     for (text, expected) in cases() {
-        let Ok(mut expr) = testing::parse(text) else { continue };
+        let Ok(mut expr) = notation::parse(text) else { continue };
         let mut literals = Vec::new();
-        testing::literals_to_columns(&mut expr, &mut literals);
+        notation::literals_to_columns(&mut expr, &mut literals);
         let types: Vec<DataType> = literals.iter().map(|(_, data_type)| *data_type).collect();
         let mut batch = Batch::new(types);
         let row: Vec<Value> = literals.iter().map(|(value, _)| value.clone()).collect();
@@ -44,13 +50,27 @@ fn columns_give_what_constants_give() {
         let shown = match evaluate(&expr, &batch, &context) {
             Ok(column) => {
                 assert_eq!(column.len(), 3, "{text}");
-                testing::shown(Ok(column.value(2)), expr.data_type())
+                show(Ok(column.value(2)), expr.data_type())
             }
-            Err(error) => testing::failure(&error),
+            Err(error) => failure(&error),
         };
         // Functions that want a value where NULL came complain about the first row instead.
         if !shown.starts_with("ERROR 22004") {
             assert_eq!(shown, expected, "{text}");
         }
     }
+}
+
+/// What a client would see: the text form, `NULL`, or `ERROR` with its code.
+fn show(result: Result<Value>, data_type: DataType) -> String {
+    match result {
+        Ok(Value::Null) => "NULL".to_owned(),
+        Ok(value) => convert::to_text(&value, data_type, &Context::default()),
+        Err(error) => failure(&error),
+    }
+}
+
+/// An error as the golden files have it.
+fn failure(error: &Error) -> String {
+    format!("ERROR {}: {}", error.state(), error.message())
 }

@@ -1,18 +1,19 @@
 //! Random expressions over random rows: evaluation never panics, never calls a mistake of its own (XX000) on bound
 //! expressions, and the row-by-row path agrees with the one over columns.
 
-use super::{
-    Comparison, Context, Expr, aggregate, evaluate,
-    function::{self, Function},
-    registry::{Kind, numbered},
-    resolve::{Signature, Slot},
-};
 use crate::base::{
     batch::Batch,
     generate::Generator,
     types::{DataType, TypeKind},
     value::Value,
 };
+use crate::sql::expr::{
+    Comparison, Context, Expr, evaluate,
+    function::{self, Function},
+    registry::{Kind, numbered},
+    resolve::{Signature, Slot},
+};
+use crate::sql::system::SYSTEM_CATALOG;
 
 const KINDS: [TypeKind; 20] = [
     TypeKind::Bool,
@@ -38,6 +39,7 @@ const KINDS: [TypeKind; 20] = [
 ];
 
 fn signatures() -> Vec<Signature<Function>> {
+    SYSTEM_CATALOG.install();
     let all = numbered(Kind::Scalar).chain(numbered(Kind::Operator));
     all.filter(|signature| !signature.function.reads_catalog()).copied().collect()
 }
@@ -86,7 +88,7 @@ impl Maker {
             }
             3 if !data_type.array => {
                 let from = self.kind();
-                match super::cast::cast_context(from, data_type) {
+                match crate::sql::expr::cast::cast_context(from, data_type) {
                     Some(_) => Expr::Cast {
                         operand: Box::new(self.expression(from, depth - 1)),
                         to: data_type,
@@ -270,7 +272,7 @@ fn check(expr: &Expr, batch: &Batch) -> Result<(), String> {
         Err(error) if error.state().as_str() == "XX000" => return Err(format!("{error:?}")),
         _ => {}
     }
-    if super::volatility(expr) == function::Volatility::Volatile {
+    if crate::sql::expr::volatility(expr) == function::Volatility::Volatile {
         return Ok(());
     }
     let mut failed = false;
@@ -287,30 +289,5 @@ fn check(expr: &Expr, batch: &Batch) -> Result<(), String> {
         Ok(_) if failed => Err("a row fails alone, but not in the batch".to_owned()),
         Err(error) if !failed => Err(format!("the batch fails, but no row does: {error:?}")),
         _ => Ok(()),
-    }
-}
-
-/// Every aggregate of the table has an accumulator.
-#[test]
-fn every_aggregate_can_be_computed() {
-    for signature in aggregate::SIGNATURES {
-        let place = |slot: &Slot| match slot {
-            Slot::Exact(data_type) => *data_type,
-            Slot::AnyArray => DataType::array_of(TypeKind::Int4),
-            _ => DataType::of(TypeKind::Int4),
-        };
-        let argument = |(position, slot)| Expr::Column { position, data_type: place(slot) };
-        let aggregate = super::Aggregate {
-            function: signature.function,
-            arguments: signature.arguments.iter().enumerate().map(argument).collect(),
-            distinct: false,
-            filter: None,
-            order_by: Vec::new(),
-            data_type: match signature.result {
-                Slot::AnyArray => DataType::array_of(TypeKind::Int4),
-                ref slot => place(slot),
-            },
-        };
-        assert!(crate::sql::execute::can_aggregate(&aggregate), "{}", signature.name);
     }
 }

@@ -33,16 +33,16 @@ pub mod resolver;
 pub mod shutdown;
 pub mod signal;
 pub mod sim;
-pub(crate) mod stderr;
+pub mod stderr;
 mod task;
 mod tasks;
-pub(crate) mod terminal;
+pub mod terminal;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod threads;
 mod timeout;
-pub(crate) mod usage;
-pub(crate) mod wait;
+pub mod usage;
+pub mod wait;
 pub(crate) mod wakers;
 
 pub use self::glommio::{LocalPart, parts as local_parts, path_is_free};
@@ -186,7 +186,7 @@ impl Env {
     }
 
     /// Where this core's time has gone. Work takes no time in the simulator.
-    pub(crate) fn usage(&self) -> usage::CoreUsage {
+    pub fn usage(&self) -> usage::CoreUsage {
         match self {
             Env::Glommio(handle) => handle.usage(),
             Env::Sim(_) => usage::CoreUsage::default(),
@@ -249,7 +249,7 @@ impl Env {
 
     /// Runs synchronous work that may take long, and gives other tasks a turn wherever it calls [`fiber::charge`]. Dropping the
     /// future stops the work.
-    pub(crate) async fn run_preemptible<T>(&self, work: impl FnOnce() -> crate::Result<T>) -> crate::Result<T> {
+    pub async fn run_preemptible<T>(&self, work: impl FnOnce() -> crate::Result<T>) -> crate::Result<T> {
         let mut fiber = fiber::Fiber::new(work)?;
         loop {
             match fiber.resume() {
@@ -272,7 +272,7 @@ impl Env {
     }
 
     /// Before a synchronous write: lets a busy core finish the work that it has, which may add to the write.
-    pub(crate) async fn gather(&self) {
+    pub async fn gather(&self) {
         match self {
             Env::Glommio(handle) => handle.gather().await,
             Env::Sim(_) => {}
@@ -280,7 +280,7 @@ impl Env {
     }
 
     /// [`Env::after_turn`] for a caller that gathers the work of other tasks, and needs them to have run in the simulator too.
-    pub(crate) async fn after_other_tasks(&self, stage: Stage) {
+    pub async fn after_other_tasks(&self, stage: Stage) {
         match self {
             Env::Glommio(_) => self.after_turn(stage).await,
             // Simulated time passes only when no task can run.

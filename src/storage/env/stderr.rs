@@ -57,7 +57,7 @@ impl Queue {
 }
 
 /// Starts the writer thread and sends panic messages through it. Call it from `main`, and [`flush`] before the process exits.
-pub(crate) fn detach() -> io::Result<()> {
+pub fn detach() -> io::Result<()> {
     let mut queue = queue();
     if !queue.is_detached {
         std::thread::Builder::new().name("stderr".into()).spawn(drain)?;
@@ -69,7 +69,7 @@ pub(crate) fn detach() -> io::Result<()> {
 }
 
 /// Writes or queues the text, or drops all of it.
-pub(crate) fn write(text: &[u8]) {
+pub fn write(text: &[u8]) {
     let mut queue = queue();
     if queue.is_detached {
         queue.push(text);
@@ -81,12 +81,12 @@ pub(crate) fn write(text: &[u8]) {
 }
 
 /// Waits a bounded time for queued text to be written.
-pub(crate) fn flush() {
+pub fn flush() {
     wait_until_written(EXIT_WAIT_MAX);
 }
 
 /// Whether standard error is a terminal.
-pub(crate) fn is_terminal() -> bool {
+pub fn is_terminal() -> bool {
     io::stderr().is_terminal()
 }
 
@@ -119,7 +119,7 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
 }
 
 /// [`write()`] for code that takes an [`io::Write`]. It never returns an error.
-pub(crate) struct Writer;
+pub struct Writer;
 
 impl Write for Writer {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {

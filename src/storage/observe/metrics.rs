@@ -106,7 +106,7 @@ impl Registry {
 
 /// Converts the output of [`Registry::encode`] to the Prometheus text format 0.0.4, in which the `HELP` and `TYPE` lines of a
 /// counter carry the `_total` of its samples, and nothing marks the end.
-pub(crate) fn to_prometheus_text(open_metrics: &str) -> String {
+pub fn to_prometheus_text(open_metrics: &str) -> String {
     let counters: BTreeSet<&str> =
         open_metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
     let mut text = String::with_capacity(open_metrics.len());

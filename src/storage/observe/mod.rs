@@ -10,8 +10,8 @@ pub mod logging;
 pub mod metrics;
 
 /// The interval of the samples that a node keeps of its metrics.
-pub(crate) const SAMPLE_MILLIS: u64 = 10_000;
+pub const SAMPLE_MILLIS: u64 = 10_000;
 /// How long it keeps samples and events.
-pub(crate) const HISTORY_MILLIS: u64 = 24 * 3600 * 1000;
+pub const HISTORY_MILLIS: u64 = 24 * 3600 * 1000;
 /// The most events that it keeps.
-pub(crate) const EVENTS_MAX: u32 = 1000;
+pub const EVENTS_MAX: u32 = 1000;

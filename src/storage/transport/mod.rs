@@ -52,6 +52,7 @@ pub use reloadable::Reloadable;
 
 use crate::{
     base::{
+        boxed::boxed,
         features::{Build, Features},
         ids::{ClusterId, NodeId, ShardId},
         limits,
@@ -207,7 +208,7 @@ impl Transport {
         let permit = match caller.try_permit(class, &body) {
             true => Ok(()),
             // Boxed: it is rare, and every call would have to have room for it.
-            false => Box::pin(caller.permit(class, &body, time_to_live)).await,
+            false => boxed(caller.permit(class, &body, time_to_live)).await,
         };
         let answer = match permit.and_then(|()| caller.ask(Ask { core, class, body, began, time_to_live, credit: 0 })) {
             Ok(ticket) => ticket.answer().await,
@@ -273,8 +274,7 @@ impl Transport {
     }
 
     /// The bytes that this core has received from the node with this name.
-    #[cfg(test)]
-    pub(crate) fn received_bytes(&self, peer: &str) -> u64 {
+    pub fn received_bytes(&self, peer: &str) -> u64 {
         metrics::Metrics::new(&self.0.options.metrics, peer).received_bytes.get()
     }
 

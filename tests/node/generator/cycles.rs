@@ -4,7 +4,7 @@ use super::{
     Trial,
     statements::{Statement, pick},
 };
-use distdb::testing::random::Random;
+use distdb::base::generate::Random;
 
 /// The definitions that function number `#` needs, the default of its parameter, and its body. `@` calls the next function.
 type Link = (&'static str, &'static str, &'static str);

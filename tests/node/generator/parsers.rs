@@ -3,7 +3,7 @@
 //! `DISTDB_PARSER_FIRST` is the first seed and `DISTDB_PARSER_SEEDS` their number.
 
 use super::{Trial, statements::pick, variable};
-use distdb::testing::random::Random;
+use distdb::base::generate::Random;
 use std::collections::BTreeMap;
 
 struct Language {

@@ -2,7 +2,7 @@
 //! implementation doubles its work with each level. All are valid in PostgreSQL's grammar. `@` marks where a template nests.
 
 use super::cycles;
-use distdb::testing::random::Random;
+use distdb::base::generate::Random;
 
 /// The table that the statements read and write.
 pub const SETUP: &str = "CREATE TABLE t (id int PRIMARY KEY, a int, b text); CREATE INDEX ON t (a); \

@@ -4,7 +4,7 @@ use super::{
     cost::{Meter, Shape, with_meter},
     statement_tests::ask,
 };
-use crate::{base::sqlstate::SqlState, coordinator::Session};
+use distdb::{base::sqlstate::SqlState, coordinator::Session};
 
 const ROWS: u64 = 2400;
 /// The most that a statement may read, with the two reads by which SERIALIZABLE validates it.

@@ -8,7 +8,7 @@ use super::{
     tests::plan,
     workload::counters::{self, Counters},
 };
-use crate::{
+use distdb::{
     base::{join::join_all, sqlstate::SqlState},
     cluster::{Reads, Settings},
     env::{TaskClass, sim::Faults},

@@ -6,7 +6,7 @@ use super::{
     workload::{number, read},
     *,
 };
-use crate::{
+use distdb::{
     base::{ids::StorageId, time::Timestamp},
     cluster::Settings,
     coordinator::{Contents, Export, ExportOptions, RestoreStep},

@@ -4,7 +4,7 @@ use super::{
     machines::{Adjust, Door, Part},
     trace::Trace,
 };
-use crate::{
+use distdb::{
     base::{
         features::Build,
         ids::{NodeId, ShardId},

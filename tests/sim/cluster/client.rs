@@ -4,10 +4,10 @@ use super::{
     connection::{Answer, Connection, Failure},
     machines::{Door, Machines},
 };
-use crate::{
+use distdb::{
+    base::generate::Random,
     base::{ids::NodeId, sqlstate::SqlState},
     env::Env,
-    testing::random::Random,
 };
 use std::{rc::Rc, time::Duration};
 
@@ -92,7 +92,7 @@ impl Client {
     }
 }
 
-fn show(rows: &crate::node::Rows) -> String {
+fn show(rows: &distdb::node::Rows) -> String {
     let rows = rows.iter().map(|row| {
         let values: Vec<String> = row.iter().map(|value| format!("{value:?}")).collect();
         values.join(" ")

@@ -6,7 +6,7 @@ use super::{
     workload::divergence,
     *,
 };
-use crate::{
+use distdb::{
     coordinator::{Export, RecordKey, RestoreStep},
     txn::Broken,
 };
@@ -248,7 +248,7 @@ fn a_backup_with_stamps_from_the_future_is_restored() {
         let (first, other) = (&machines.all[0], &machines.all[1]);
         run_on(first, &["DROP TABLE late"]).await;
         let target = first.door(0).expect("it serves").coordinator;
-        let timestamp = crate::base::time::Timestamp::from_millis(contents.timestamp.millis() + 400 * 86_400_000);
+        let timestamp = distdb::base::time::Timestamp::from_millis(contents.timestamp.millis() + 400 * 86_400_000);
         let restore = target.restore(RestoreStep::Begin { timestamp }, &contents.catalog).await.unwrap().unwrap();
         // The second round stands for steps that are repeated after a lost answer.
         for page in pages.iter().chain(&pages) {

@@ -7,7 +7,7 @@ use super::{
     workload::{number, read},
     *,
 };
-use crate::{
+use distdb::{
     base::{
         features::{Feature, Features},
         ids::{TabletId, TransactionId},

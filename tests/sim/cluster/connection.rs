@@ -4,7 +4,7 @@
 //! would be told: an answer, an error, or nothing, when the connection breaks or it loses patience.
 
 use super::machines::{Door, Machine};
-use crate::{
+use distdb::{
     base::sqlstate::SqlState,
     coordinator::{Session, Startup},
     env::{Env, TaskClass, signal::Signal},

@@ -10,7 +10,7 @@ use super::{
     statement_tests::ask,
     tests::{plan, with_machines_of},
 };
-use crate::{
+use distdb::{
     coordinator::{Session, Startup},
     shard::Shard,
     transport::Class,

@@ -5,7 +5,7 @@ use super::{
     cost::{Cost, Meter, Shape, with_meter, with_meter_of},
     tests::{key_in, plan},
 };
-use crate::{
+use distdb::{
     base::time::Timestamp,
     rpc::{Handling, Request, calls},
     tablet::raft::FollowerTerm,

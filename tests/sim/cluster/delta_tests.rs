@@ -6,7 +6,7 @@ use super::{
     statement_tests::ask,
     tests::plan,
 };
-use crate::{
+use distdb::{
     base::features::{Feature, Features},
     catalog::{CLUSTER_SYSTEM_TABLET, Catalog, Delta},
 };

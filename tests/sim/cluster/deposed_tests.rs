@@ -6,7 +6,7 @@ use super::{
     tests::{adjust_raft, led, plan, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     base::{
         ids::{IndexId, TabletId},
         time::Timestamp,
@@ -164,7 +164,7 @@ fn it_allocates_no_epoch_for_a_follower_of_a_later_term() {
     let adjust: Adjust = |options| adjust_raft(options, |raft| raft.check_quorum = false);
     with_table_of(Plan { adjust, ..plan(1) }, |Scenario { env, machines, .. }| async move {
         env.sleep(BALANCED).await;
-        let system = crate::catalog::CLUSTER_SYSTEM_TABLET;
+        let system = distdb::catalog::CLUSTER_SYSTEM_TABLET;
         let (deposed, others): (Vec<_>, Vec<_>) =
             machines.all.iter().partition(|machine| led(machine).iter().any(|(tablet, _)| *tablet == system));
         let term_of = |machine| follower_term(shard(machine).router(), system);

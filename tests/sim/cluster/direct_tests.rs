@@ -4,7 +4,7 @@ use super::{
     cost::{Meter, Shape, with_meter},
     statement_tests::ask,
 };
-use crate::coordinator::Session;
+use distdb::coordinator::Session;
 
 /// `@` is the table. Only the first column of a result is compared.
 const SHORT: [&str; 9] = [

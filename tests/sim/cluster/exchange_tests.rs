@@ -6,7 +6,7 @@ use super::{
     statement_tests::{BALANCED, ask, session},
     tests::{plan, with_table_of},
 };
-use crate::{base::sqlstate::SqlState, cluster::Settings, coordinator::Session, env::Env};
+use distdb::{base::sqlstate::SqlState, cluster::Settings, coordinator::Session, env::Env};
 use futures_lite::future::zip;
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ fn with_sales<F: Future<Output = ()> + 'static>(
     });
 }
 
-async fn with_mode(session: &mut Session, mode: &str, query: &str) -> crate::Result<String> {
+async fn with_mode(session: &mut Session, mode: &str, query: &str) -> distdb::Result<String> {
     ask(session, &format!("SET distdb.exchange = {mode}")).await?;
     ask(session, query).await
 }

@@ -1,14 +1,14 @@
 //! What happens to machines and to the network between them. Each thing that happens is counted.
 
 use super::machines::{Door, Machine, Machines, Part};
-use crate::{
+use distdb::{
+    base::generate::Random,
     base::ids::{NodeId, ShardId, TabletId},
     cluster::{Change, Seat},
     env::{
         Env, TaskClass,
         sim::{Faults, NetworkFaults, WallClock},
     },
-    testing::random::Random,
 };
 use std::{rc::Rc, time::Duration};
 

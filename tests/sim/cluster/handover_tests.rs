@@ -5,7 +5,7 @@ use super::{
     tests::{led, plan, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     base::{
         ids::{NodeId, ShardId},
         value::Value,

@@ -8,7 +8,7 @@ use super::{
     workload::{number, read},
     *,
 };
-use crate::{
+use distdb::{
     base::{system_time::show, time::Timestamp},
     cluster::{Change, Settings},
     coordinator::ExportOptions,

@@ -6,7 +6,7 @@ use super::{
     tests::{plan, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     base::ids::{Seat, ShardId, TabletId},
     catalog::Keyspace,
     cluster::{Change, JobId, Settings, Topology, jobs_with_ids},

@@ -5,7 +5,7 @@ use super::{
     tests::{adjust_raft, found, led, plan, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     base::limits::RECORD_TRANSACTIONS_MAX,
     coordinator::{Coordinator, DEFAULT_NAMESPACE, RecordKey, TransactionHandle, TransactionOptions},
     error::Result,
@@ -84,7 +84,7 @@ fn idle_transactions_are_aborted_and_their_number_is_bounded() {
         let options = TransactionOptions::default();
         let begin_all = async move |it: Coordinator| {
             let begins = (0..=RECORD_TRANSACTIONS_MAX).map(|_| Box::pin(it.records().begin(options)));
-            crate::base::join::join_all(begins.collect()).await.into_iter().map(state).collect::<Vec<_>>()
+            distdb::base::join::join_all(begins.collect()).await.into_iter().map(state).collect::<Vec<_>>()
         };
         let refused: Vec<String> = on(first, begin_all).await.into_iter().filter(|state| state != "ok").collect();
         assert_eq!(refused, ["53400"]);

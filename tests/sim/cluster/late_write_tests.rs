@@ -9,7 +9,7 @@ use super::{
     workload::divergence,
     *,
 };
-use crate::{
+use distdb::{
     base::{ids::TabletId, sqlstate::SqlState},
     cluster::Change,
     coordinator::{PartitionAction, TableName},

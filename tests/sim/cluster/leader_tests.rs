@@ -12,7 +12,7 @@ use super::{
     workload::{number, read},
     *,
 };
-use crate::{
+use distdb::{
     base::value::Value,
     cluster::Change,
     coordinator::{PartitionAction, TableName},

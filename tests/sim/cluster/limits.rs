@@ -2,7 +2,7 @@
 //!
 //! With their real values a run would take hours to fill a queue or to outlast a time-out, and the code behind them would never run.
 
-use crate::{cluster::Settings, shard, testing::random::Random};
+use distdb::{base::generate::Random, cluster::Settings, shard};
 use std::time::Duration;
 
 /// What differs from the usual values in one run. The default changes nothing.

@@ -6,7 +6,7 @@ use super::{
     tests::with_table_of,
     *,
 };
-use crate::txn::Broken;
+use distdb::txn::Broken;
 
 const KEYS: i64 = 600;
 

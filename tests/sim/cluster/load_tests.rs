@@ -7,7 +7,7 @@ use super::{
     tests::{led, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     coordinator::{Session, Startup},
     error::{Effect, Result},
     shard::Options,

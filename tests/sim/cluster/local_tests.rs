@@ -7,7 +7,7 @@ use super::{
     statement_tests::ask,
     tests::plan,
 };
-use crate::{
+use distdb::{
     base::value::Value,
     node::local::{LocalScan, LocalTable},
     txn::Broken,

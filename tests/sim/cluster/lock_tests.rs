@@ -5,7 +5,7 @@ use super::{
     tests::{led, plan, with_table_of},
     *,
 };
-use crate::{catalog::CLUSTER_SYSTEM_TABLET, coordinator::Session};
+use distdb::{catalog::CLUSTER_SYSTEM_TABLET, coordinator::Session};
 
 /// The machine that leads the system tablet, and another one.
 fn system_leader(machines: &Machines) -> (&Machine, &Machine) {
@@ -142,7 +142,7 @@ fn are_holders_stopped_first(adjust: Adjust, is_on_leader: bool) -> bool {
 
 #[test]
 fn a_holder_that_is_cut_off_is_stopped_before_its_lock_is_granted_again() {
-    let control: Adjust = |options| options.transactions.broken = Some(crate::txn::Broken::IgnoredLeases);
+    let control: Adjust = |options| options.transactions.broken = Some(distdb::txn::Broken::IgnoredLeases);
     for is_on_leader in [false, true] {
         assert!(are_holders_stopped_first(|_| {}, is_on_leader), "on the leader: {is_on_leader}");
         assert!(!are_holders_stopped_first(control, is_on_leader), "on the leader: {is_on_leader}");

@@ -7,7 +7,7 @@ use super::{
     tests::with_table_of,
     *,
 };
-use crate::{
+use distdb::{
     coordinator::{PartitionAction, TableName},
     txn::Broken,
 };
@@ -55,7 +55,7 @@ fn torn(adjust: Adjust) -> (usize, usize) {
     result.get()
 }
 
-fn forgetful(options: &mut crate::txn::Options, broken: Option<Broken>) {
+fn forgetful(options: &mut distdb::txn::Options, broken: Option<Broken>) {
     (options.idle_max, options.aborts_remembered_max, options.broken) = (Duration::from_secs(5), 2, broken);
 }
 

@@ -8,7 +8,8 @@ use super::{
     boot::{Boot, is_removal},
     trace::Trace,
 };
-use crate::{
+use distdb::{
+    base::generate::Random,
     base::{features::Build, ids::NodeId},
     cluster::Settings,
     config::{ClusterNode, NodeConfig},
@@ -22,7 +23,6 @@ use crate::{
     error::{Error, Result},
     node::{call::Command, folder},
     shard,
-    testing::random::Random,
 };
 use std::{
     cell::{Cell, RefCell},

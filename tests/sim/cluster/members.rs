@@ -8,7 +8,8 @@ use super::{
     HEALED_MAX,
     machines::{Door, Machine, Machines, Part},
 };
-use crate::{
+use distdb::{
+    base::generate::Random,
     base::{ids::TabletId, sqlstate::SqlState},
     cluster::{Change, Topology, jobs},
     env::{Env, TaskClass},
@@ -16,7 +17,6 @@ use crate::{
     node::{backup::Holds, manage},
     server::http::Command,
     tablet::leader::Appointee,
-    testing::random::Random,
 };
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 

@@ -5,7 +5,7 @@ use super::{
     tests::{plan, with_machines_of, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     base::{
         features::{Build, Feature, Features},
         ids::TabletId,

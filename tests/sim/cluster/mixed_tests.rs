@@ -6,7 +6,7 @@ use super::{
     tests::{plan, with_table_of},
     *,
 };
-use crate::coordinator::{Listing, RecordChange, RecordKey, RecordOptions, Session, TransactionOptions};
+use distdb::coordinator::{Listing, RecordChange, RecordKey, RecordOptions, Session, TransactionOptions};
 
 const MIXED: &str = "SET distdb.mixed_transactions = on; BEGIN";
 const CREATE: &str = "CREATE TABLE t (k INT PRIMARY KEY, v INT) WITH (replication = 'multi')";

@@ -157,16 +157,16 @@ pub use plan::Plan;
 pub use restarts::Restart;
 pub use workload::{Enforcement, Tables};
 
-use super::random::Random;
-use crate::{
+use client::Client;
+use connection::Failure;
+use distdb::base::generate::Random;
+use distdb::{
     base::sqlstate::SqlState,
     env::{
         Env, Task, TaskClass,
         sim::{Disk, Simulation, WallClock},
     },
 };
-use client::Client;
-use connection::Failure;
 use faults::Nemesis;
 use machines::{Machine, Machines, Part};
 use members::Operator;

@@ -4,7 +4,7 @@ use super::{
     cost::{Meter, Shape, with_meter},
     statement_tests::ask,
 };
-use crate::{
+use distdb::{
     coordinator::{PartitionAction, TableName},
     error::Result,
 };

@@ -8,7 +8,7 @@ use super::{
     workload::{Told, await_convergence, divergence, number, read},
     *,
 };
-use crate::{
+use distdb::{
     base::{
         features::{Build, Feature, Features},
         join::join_all,

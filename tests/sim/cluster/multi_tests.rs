@@ -7,7 +7,7 @@ use super::{
     workload::divergence,
     *,
 };
-use crate::{
+use distdb::{
     base::{
         ids::{IndexId, NodeId, PartitionId},
         key,
@@ -244,7 +244,7 @@ fn increments_that_are_computed_during_a_sync_survive_a_power_loss() {
                     run_all(&mut session, &["UPDATE t SET n = n + 1 WHERE k = 1"]).await;
                 }
             };
-            crate::base::join::join_all((0..8).map(|writer| Box::pin(increment(writer))).collect()).await;
+            distdb::base::join::join_all((0..8).map(|writer| Box::pin(increment(writer))).collect()).await;
             machines.all.iter().for_each(|machine| machines.stop(machine, true));
             meter.scenario.begin_with_table().await;
             meter.settle().await;
@@ -445,7 +445,7 @@ enum Tampering {
 
 /// Changes the first row of a node's hint store (`kv/quorum/hints.rs`), if it has one.
 async fn tamper_with_a_hint(machine: &Machine, tampering: Tampering) -> bool {
-    use crate::replication::multi::proto::{Operation, OperationId};
+    use distdb::replication::multi::proto::{Operation, OperationId};
     use prost::Message;
     let shard = shard(machine);
     let own = shard.tablets().own();

@@ -1,7 +1,8 @@
 //! The system tablet has no majority, and all others have theirs: as in a large cluster that has lost the wrong three nodes.
 
 use super::machines::Machines;
-use crate::{
+use bytes::Bytes;
+use distdb::{
     base::ids::{NodeId, ShardId, TabletId},
     catalog::CLUSTER_SYSTEM_TABLET,
     cluster::Seat,
@@ -11,7 +12,6 @@ use crate::{
     rpc::Network,
     tablet::raft::{Kind, Link},
 };
-use bytes::Bytes;
 use std::{pin::Pin, rc::Rc, time::Duration};
 
 /// How soon a node that has started is silenced, too.

@@ -5,7 +5,7 @@ use super::{
     tests::{led, plan, with_table, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     base::{ids::TabletId, time::Timestamp},
     catalog::CLUSTER_SYSTEM_TABLET,
     coordinator::Session,
@@ -30,7 +30,7 @@ fn with_accounts<F: Future<Output = ()> + 'static>(plan: Plan, test: impl FnOnce
     });
 }
 
-async fn transfer(session: &mut Session, from: u32, to: u32) -> crate::Result<String> {
+async fn transfer(session: &mut Session, from: u32, to: u32) -> distdb::Result<String> {
     let (take, give) = ("UPDATE accounts SET n = n - 1 WHERE k =", "UPDATE accounts SET n = n + 1 WHERE k =");
     let done = ask(session, &format!("BEGIN; {take} {from}; {give} {to}; COMMIT")).await;
     ask(session, "ROLLBACK").await.unwrap();
@@ -163,7 +163,7 @@ fn who_has_led_before_and_after_another_does_not_say_that_its_fence_stands() {
         let (transaction, table) = (begun.id(), catalog.tables().find(|table| table.name == "late").expect("made").id);
         shard
             .router()
-            .call(tablet, calls::LockTable { table, transaction, expected: crate::txn::Expected::Nothing })
+            .call(tablet, calls::LockTable { table, transaction, expected: distdb::txn::Expected::Nothing })
             .await
             .unwrap();
         outage::set(&machines, true);

@@ -9,7 +9,7 @@ use super::{
     workload::number,
     *,
 };
-use crate::{base::time::Timestamp, coordinator::Session, kv::outcomes::forget_before};
+use distdb::{base::time::Timestamp, coordinator::Session, kv::outcomes::forget_before};
 use futures_lite::future::zip;
 
 /// The number that a text ends with.
@@ -117,7 +117,7 @@ fn the_status_matches_the_rows_when_the_coordinator_fails_during_the_commit() {
 fn a_transaction_that_was_reported_as_aborted_cannot_commit() {
     with_table_of(small(1), async |Scenario { env, machines, .. }| {
         env.sleep(BALANCED).await;
-        let system = crate::catalog::CLUSTER_SYSTEM_TABLET;
+        let system = distdb::catalog::CLUSTER_SYSTEM_TABLET;
         let away = machines.all.iter().find(|machine| shard(machine).tablets().peek(system).is_none()).expect("one");
         let others: Vec<&Machine> = machines.all.iter().filter(|machine| machine.id != away.id).collect();
         let (writer, asker) = (&mut session(away), &mut session(others[0]));

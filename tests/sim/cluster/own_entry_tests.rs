@@ -6,7 +6,7 @@ use super::{
     statement_tests::ask,
     tests::plan,
 };
-use crate::{
+use distdb::{
     base::value::Value,
     catalog::{Catalog, IndexState, Table, put_own_entries_first},
     shard,

@@ -7,7 +7,7 @@ use super::{
     tests::plan,
     workload::number,
 };
-use crate::{
+use distdb::{
     base::sqlstate::SqlState, coordinator::Fetch, env::sim::NetworkFaults, node::client::run_script, txn::Broken,
 };
 use futures_lite::future::zip;

@@ -11,7 +11,7 @@ use super::{
     tests::with_table_of,
     workload::number,
 };
-use crate::{
+use distdb::{
     base::{
         features::{Feature, Features},
         join::join_all,

@@ -4,7 +4,7 @@ use super::{
     cost::{Meter, Shape, with_meter},
     statement_tests::ask,
 };
-use crate::base::join::join_all;
+use distdb::base::join::join_all;
 use futures_lite::future::or;
 use std::time::Duration;
 

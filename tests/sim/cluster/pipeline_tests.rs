@@ -5,7 +5,7 @@ use super::{
     statement_tests::ask,
     workload::number,
 };
-use crate::{
+use distdb::{
     base::{sqlstate::SqlState, value::Value},
     coordinator::{Fetch, Lookahead, PointReads, Session},
     error::Result,

@@ -1,10 +1,10 @@
 //! The plan of a simulated run, and how it follows from a seed.
 
 use super::{Adjust, Enforcement, Errand, Fault, Limits, Restart, Tables};
-use crate::{
+use distdb::{
+    base::generate::Random,
     base::ids::NodeId,
     cluster::{Reads, Settings},
-    testing::random::Random,
 };
 use std::time::Duration;
 use tracing::Level;

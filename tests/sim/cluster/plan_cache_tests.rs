@@ -6,7 +6,7 @@ use super::{
     tests::{plan, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     coordinator::{Fetch, Session},
     error::Result,
     txn::Broken,
@@ -65,7 +65,7 @@ fn violations(plan: Plan) -> Vec<String> {
             ask(reader, "SET ROLE guest").await.unwrap();
         }
         let delay_max = Duration::from_millis(15);
-        let faults = crate::env::sim::NetworkFaults { delayed: 10_000, delay_max, ..Default::default() };
+        let faults = distdb::env::sim::NetworkFaults { delayed: 10_000, delay_max, ..Default::default() };
         machines.simulation.set_network_faults(faults);
         for (change, expected) in CHANGES {
             ask(&mut writer, change).await.unwrap();

@@ -10,7 +10,7 @@ use super::{
     workload::number,
     *,
 };
-use crate::txn::Broken;
+use distdb::txn::Broken;
 use std::cell::RefCell;
 
 const ROWS: u64 = 12;

@@ -10,7 +10,7 @@ use super::{
     workload::number,
     *,
 };
-use crate::{
+use distdb::{
     base::{
         ids::NodeId,
         write::{Write, WriteKind},

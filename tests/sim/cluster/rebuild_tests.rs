@@ -9,7 +9,7 @@ use super::{
     workload::{number, read},
     *,
 };
-use crate::{
+use distdb::{
     base::{
         ids::{NodeId, RoleId, TabletId},
         system_time,
@@ -138,7 +138,7 @@ async fn lose_a_node_under_faults(scenario: Scenario) {
     assert!(scenario.serves_again().await, "{:#?}", trace.take().1);
     scenario.operator(5).run(1, Vec::new(), Rc::default()).await;
     let is_whole = |topology: &Topology| {
-        let is_whole = |tablet: &crate::cluster::Tablet| tablet.wanted.len() > 1 && !tablet.is_moving();
+        let is_whole = |tablet: &distdb::cluster::Tablet| tablet.wanted.len() > 1 && !tablet.is_moving();
         topology.has_left(victim.id) && topology.tablets.values().all(is_whole)
     };
     await_topology(env, witness, "the replicas come back", is_whole).await;

@@ -8,7 +8,7 @@ use super::{
     tests::{adjust_raft, plan, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     coordinator::{DEFAULT_NAMESPACE, record_batch},
     transport::kv::{BatchItem, ItemEffect},
     txn::Broken,
@@ -121,7 +121,7 @@ fn check_control(broken: Adjust) {
 }
 
 /// A leader never steps down by itself, as if it stood still.
-fn keep_deposed_leaders(options: &mut crate::shard::Options) {
+fn keep_deposed_leaders(options: &mut distdb::shard::Options) {
     adjust_raft(options, |raft| raft.check_quorum = false);
 }
 

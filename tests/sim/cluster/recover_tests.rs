@@ -6,7 +6,7 @@ use super::{
     workload::number,
     *,
 };
-use crate::{
+use distdb::{
     coordinator::{PartitionAction, TableName},
     env::sim::Faults,
     error::Result,
@@ -335,7 +335,7 @@ fn a_small_disk_is_refused_and_damaged_replicas_give_what_they_can() {
         assert_eq!(refused.disk.files(), disk.files());
 
         // The first block of the system tablet has the catalog, so that SSTable is damaged only in the end.
-        let system = format!("tablet_{}", crate::catalog::CLUSTER_SYSTEM_TABLET.0);
+        let system = format!("tablet_{}", distdb::catalog::CLUSTER_SYSTEM_TABLET.0);
         let damage = |of_system: bool| {
             for (path, _) in disk.files().into_iter().filter(|(path, _)| path.starts_with(directory(0))) {
                 let is_system = path.to_string_lossy().split(['/', '.']).any(|name| name == system);

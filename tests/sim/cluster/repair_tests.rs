@@ -6,7 +6,7 @@ use super::{
     tests::{plan, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     base::{ids::NodeId, time::Timestamp},
     catalog::CLUSTER_SYSTEM_TABLET,
     cluster::Settings,
@@ -61,7 +61,7 @@ fn small_plan(seed: u64, adjust: Adjust) -> Plan {
 }
 
 /// Every read goes to the disk.
-fn without_cache(options: &mut crate::shard::Options) {
+fn without_cache(options: &mut distdb::shard::Options) {
     let memtable_bytes = options.lsm.memtable_bytes;
     let small = lsm::Options { cache_bytes: 0, memtable_bytes, ..lsm::Options::new("", 8 << 20) };
     options.lsm.shared = small.with_shared_memory().shared;
@@ -167,7 +167,7 @@ async fn is_rebuilt(Scenario { env, machines, .. }: &Scenario, flipped: &[Flippe
 async fn contents(machine: &Machine) -> Vec<(u32, u64)> {
     let mut all = Vec::new();
     for replica in shard(machine).tablets().raft().unwrap().all() {
-        let records = crate::tablet::multi::records_of(crate::catalog::RECORDS_STORAGE);
+        let records = distdb::tablet::multi::records_of(distdb::catalog::RECORDS_STORAGE);
         let start = if replica.is_private() { Bound::Included(records.start.to_vec()) } else { Bound::Unbounded };
         let mut cursor =
             replica.lsm().unwrap().cursor(View::at(Timestamp::MAX), (start, Bound::Unbounded), Direction::Forward);
@@ -296,7 +296,7 @@ fn two_damaged_replicas_are_rebuilt_from_the_third() {
 }
 
 /// Inserts into a table until a statement fails, or `count` have succeeded.
-async fn insert_more(machine: &Machine, table: &str, rows: &mut u64, count: u64) -> crate::Result<()> {
+async fn insert_more(machine: &Machine, table: &str, rows: &mut u64, count: u64) -> distdb::Result<()> {
     for _ in 0..count {
         let text = format!("INSERT INTO {table} VALUES ({}, 0, repeat(md5('{rows}'), 300))", *rows + 1);
         ask(&mut session(machine), &text).await?;

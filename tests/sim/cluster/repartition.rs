@@ -4,10 +4,10 @@ use super::{
     machines::{Door, Machines},
     workload::failovers,
 };
-use crate::{
+use distdb::{
+    base::generate::Random,
     coordinator::{PartitionAction, TableName},
     env::{Env, TaskClass},
-    testing::random::Random,
 };
 use std::{rc::Rc, time::Duration};
 

@@ -5,7 +5,7 @@ use super::{
     tests::{found, plan, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     catalog::replacement,
     cluster::{Change, Settings},
     error::Effect,

@@ -5,7 +5,7 @@ use super::{
     tests::{plan, with_table_of},
     *,
 };
-use crate::cluster::Settings;
+use distdb::cluster::Settings;
 
 const ROOM_BYTES: u64 = 3 << 20;
 const RESERVE_BYTES: u64 = 2 << 20;

@@ -4,12 +4,12 @@ use super::{
     HEALED_MAX,
     machines::{Machine, Machines},
 };
-use crate::{
+use distdb::{
+    base::generate::Random,
     env::{
         Env,
         sim::{Faults, WallClock},
     },
-    testing::random::Random,
 };
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::{
     statement_tests::{BALANCED, ask, session},
     tests::{plan, with_machines_of},
 };
-use crate::base::{features::Build, sqlstate::SqlState};
+use distdb::base::{features::Build, sqlstate::SqlState};
 
 #[test]
 fn nothing_about_roles_is_stored_until_every_node_can_read_it() {

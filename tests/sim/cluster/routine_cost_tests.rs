@@ -7,7 +7,7 @@ use super::{
     statement_tests::ask,
     tests::plan,
 };
-use crate::{base::steps, shard};
+use distdb::{base::steps, shard};
 
 const SHAPES: [Shape; 2] = [Shape::Single { cores: 2 }, Shape::Cluster { nodes: 3, cores: 1 }];
 

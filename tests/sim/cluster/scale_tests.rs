@@ -9,7 +9,7 @@ use super::{
     statement_tests::ask,
     tests::plan,
 };
-use crate::{
+use distdb::{
     base::{
         features::{Feature, Features},
         ids::NodeId,

@@ -6,7 +6,7 @@ use super::{
     statement_tests::ask,
     tests::plan,
 };
-use crate::storage::lsm::Lsm;
+use distdb::storage::lsm::Lsm;
 
 const SCANS: u64 = 40;
 const TWO_BY_TWO: Shape = Shape::Cluster { nodes: 2, cores: 2 };

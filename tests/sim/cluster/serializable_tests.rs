@@ -4,7 +4,7 @@ use super::{
     tests::{found, plan},
     *,
 };
-use crate::txn::Broken;
+use distdb::txn::Broken;
 
 fn shifts(seed: u64) -> Plan {
     Plan { clients: 0, serializable_clients: 4, ..plan(seed) }

@@ -5,7 +5,7 @@ use super::{
     statement_tests::ask,
     *,
 };
-use crate::coordinator::Session;
+use distdb::coordinator::Session;
 use futures_lite::future::zip;
 
 /// Two sessions, on different nodes if there are several.

@@ -7,7 +7,7 @@ use super::{
     workload::{number, read},
     *,
 };
-use crate::{
+use distdb::{
     base::ids::{NodeId, TabletId},
     cluster::{Change, Settings, Topology, jobs},
     txn::Broken,
@@ -237,7 +237,7 @@ fn leader_tables_commit_together_without_followers_unless_load_is_balanced() {
 /// Makes a range table with one key for each tablet, and returns the keys and tablets that a predicate selects.
 async fn keys_by_tablet(
     scenario: &Scenario,
-    selects: impl Fn(&crate::cluster::Tablet) -> bool,
+    selects: impl Fn(&distdb::cluster::Tablet) -> bool,
 ) -> Vec<(i64, TabletId)> {
     scenario.begin_with_table().await;
     rest(scenario).await;
@@ -292,7 +292,7 @@ fn large_replicas_leave_a_node_that_has_most_bytes_or_little_space() {
     for is_control in [false, true] {
         with_machines_of(measuring(5, is_control), move |scenario| async move {
             let Scenario { env, machines, .. } = &scenario;
-            let is_there = |tablet: &crate::cluster::Tablet| tablet.places().any(|it| it.seat.node == NodeId(2));
+            let is_there = |tablet: &distdb::cluster::Tablet| tablet.places().any(|it| it.seat.node == NodeId(2));
             let large = keys_by_tablet(&scenario, is_there).await;
             for (k, _) in &large {
                 let text = "(SELECT string_agg(md5((n * 100 + g)::text), '') FROM generate_series(1, 30) g)";

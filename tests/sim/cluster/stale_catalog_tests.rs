@@ -5,7 +5,7 @@ use super::{
     tests::{plan, with_table, with_table_of},
     *,
 };
-use crate::txn::Broken;
+use distdb::txn::Broken;
 
 const TABLE: &str = "DROP TABLE IF EXISTS d, fresh; CREATE TABLE d (id INT PRIMARY KEY, a INT); CREATE INDEX d_a ON d (a); \
                      INSERT INTO d SELECT g, g FROM generate_series(1, 20) g";

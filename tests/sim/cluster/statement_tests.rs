@@ -4,7 +4,7 @@ use super::{
     tests::{plan, with_table, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     base::{join::join_all, time::Timestamp, value::Value},
     cluster::{Change, Reads, Settings},
     coordinator::{Session, Startup},

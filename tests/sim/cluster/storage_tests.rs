@@ -5,7 +5,7 @@ use super::{
     tests::{plan, with_table, with_table_of},
     *,
 };
-use crate::{coordinator::Session, error::Result, storage::lsm};
+use distdb::{coordinator::Session, error::Result, storage::lsm};
 
 const SUM: &str = "SELECT sum(n) FROM hot";
 const MINUTE: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ fn statistics(machine: &Machine) -> lsm::Statistics {
 async fn versions_after_vacuum(writer: &mut Session, machines: &[Machine]) -> Vec<u64> {
     assert_eq!(ask(writer, "VACUUM hot").await.unwrap(), "VACUUM");
     let of_system = |machine: &Machine| {
-        let system = shard(machine).tablets().raft()?.replica(crate::catalog::CLUSTER_SYSTEM_TABLET)?;
+        let system = shard(machine).tablets().raft()?.replica(distdb::catalog::CLUSTER_SYSTEM_TABLET)?;
         Some(system.lsm()?.statistics().entries)
     };
     machines.iter().map(|machine| statistics(machine).entries - of_system(machine).unwrap()).collect()
@@ -178,7 +178,7 @@ fn a_memory_table_is_bounded_and_is_read_without_the_disk_after_a_restart() {
         // The system tablet is read all the time.
         let read_bytes = || {
             let replicas = machines.all.iter().flat_map(|machine| shard(machine).tablets().raft().unwrap().all());
-            let of_users = replicas.filter(|replica| replica.tablet != crate::catalog::CLUSTER_SYSTEM_TABLET);
+            let of_users = replicas.filter(|replica| replica.tablet != distdb::catalog::CLUSTER_SYSTEM_TABLET);
             of_users.map(|replica| replica.lsm().unwrap().statistics().disk_bytes_read).sum::<u64>()
         };
         // Reads each tablet's ownership row, which is kept in memory from then on.

@@ -9,7 +9,7 @@ use super::{
     workload::{number, read},
     *,
 };
-use crate::{
+use distdb::{
     base::features::{Feature, Features},
     coordinator::{Contents, Coordinator, Export, RestoreStep, TableChoice, TableStep, backup_rows},
     error::Result,

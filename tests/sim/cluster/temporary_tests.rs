@@ -5,7 +5,7 @@ use super::{
     tests::{plan, with_table, with_table_of},
     *,
 };
-use crate::{
+use distdb::{
     base::ids::StorageId,
     catalog::TEMPORARY_KEYSPACE,
     cluster::Change,

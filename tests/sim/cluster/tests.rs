@@ -2,7 +2,7 @@
 //! `tests/crash` has the long runs.
 
 use super::*;
-use crate::{
+use distdb::{
     base::{
         ids::{IndexId, PartitionId, TabletId, TransactionId},
         key,
@@ -202,14 +202,14 @@ fn who_reads_from_a_deposed_leader_is_caught() {
 
 #[test]
 fn who_writes_to_a_partition_that_leaves_is_caught() {
-    let adjust: Adjust = |options| options.transactions.broken = Some(crate::txn::Broken::WritesAnywhere);
+    let adjust: Adjust = |options| options.transactions.broken = Some(distdb::txn::Broken::WritesAnywhere);
     let expected = [STALE, LOST, TORN].concat();
     found(|seed| Plan { adjust, kinds: &[Fault::DiskSlow], ..plan(seed) }, &expected);
 }
 
 #[test]
 fn who_applies_before_anything_is_persisted_is_caught() {
-    let adjust: Adjust = |options| options.transactions.broken = Some(crate::txn::Broken::AcknowledgesBeforeSync);
+    let adjust: Adjust = |options| options.transactions.broken = Some(distdb::txn::Broken::AcknowledgesBeforeSync);
     let expected = [LOST, TORN].concat();
     found(|seed| Plan { adjust, kinds: &[Fault::PowerLostEverywhere], ..slow_disks(seed) }, &expected);
 }
@@ -238,8 +238,8 @@ fn left_by_transactions(machines: &Machines) -> Vec<TransactionId> {
 
 /// A row key of a hash table that begins with `columns` and lies in a tablet.
 pub(super) fn key_in(
-    catalog: &crate::catalog::Catalog,
-    table: &crate::catalog::Table,
+    catalog: &distdb::catalog::Catalog,
+    table: &distdb::catalog::Table,
     tablet: TabletId,
     columns: &[u8],
 ) -> Vec<u8> {
@@ -249,7 +249,7 @@ pub(super) fn key_in(
 }
 
 /// Locks a key of each partition, as requests do that come late.
-async fn write_late(shard: &Shard, transaction: TransactionId) -> crate::Result<()> {
+async fn write_late(shard: &Shard, transaction: TransactionId) -> distdb::Result<()> {
     let catalog = shard.catalog();
     let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
     for (tablet, _) in catalog.keyspace(table.keyspace).expect("it has one").tablets() {

@@ -1,6 +1,6 @@
 //! What happened in a simulated cluster, for people to read, and what must not have happened.
 
-use crate::{base::ids::NodeId, env::sim::Simulation};
+use distdb::{base::ids::NodeId, env::sim::Simulation};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, VecDeque},

@@ -1,7 +1,7 @@
 //! Runs the checks of `distdb verify` in a simulated cluster.
 
 use super::machines::{Door, Machines, Part};
-use crate::{
+use distdb::{
     coordinator::{Finding, FindingKind, VerifyScope},
     env::TaskClass,
     error::{Error, Result},

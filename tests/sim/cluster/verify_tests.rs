@@ -5,7 +5,7 @@ use super::{
     tests::with_table,
     *,
 };
-use crate::{
+use distdb::{
     base::{
         time::Timestamp,
         value::Value,
@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// The rows and the tag of statements in a new session, or their error.
 pub(super) async fn on(machine: &Machine, text: &str) -> String {
     let (mut session, text) = (session(machine), text.to_owned());
-    let told = |error: crate::Error| format!("{} {}", error.state(), error.hint().unwrap_or_default());
+    let told = |error: distdb::Error| format!("{} {}", error.state(), error.hint().unwrap_or_default());
     let asking = async move { ask(&mut session, &text).await.unwrap_or_else(told) };
     machine.door(0).expect("it serves").env.spawn(TaskClass::Query, asking).await.expect("it ends")
 }
@@ -240,8 +240,8 @@ fn a_replica_that_differs_is_found_in_every_mode() {
                  values on {name}"
             ),
         ]);
-        let system = [&crate::catalog::SYSTEM_PREFIX[..4], &[0, 99, 0, 0, 7]].concat();
-        let tablet = crate::catalog::system_tablet(&shard(node).catalog());
+        let system = [&distdb::catalog::SYSTEM_PREFIX[..4], &[0, 99, 0, 0, 7]].concat();
+        let tablet = distdb::catalog::system_tablet(&shard(node).catalog());
         let follower = machines.all.iter().find(|it| shard(it).tablets().peek(tablet).is_none()).unwrap();
         damage_replica(follower, &system, Some(&[1]));
         expected.push(format!(

@@ -9,7 +9,7 @@ use super::{
     statement_tests::ask,
     tests::with_table_of,
 };
-use crate::{
+use distdb::{
     base::sqlstate::SqlState,
     coordinator::{Session, Startup},
     env::TaskClass,

@@ -7,7 +7,7 @@ use super::{
     statement_tests::ask,
     tests::{found, plan},
 };
-use crate::{base::join::join_all, coordinator::Session, txn::Broken};
+use distdb::{base::join::join_all, coordinator::Session, txn::Broken};
 use std::time::Duration;
 
 const ROWS: u64 = 40;

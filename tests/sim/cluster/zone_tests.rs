@@ -6,7 +6,7 @@ use super::{
     tests::{plan, with_machines_of},
     *,
 };
-use crate::{
+use distdb::{
     base::features::{Build, Feature, Features},
     cluster::{Settings, Tablet, Topology},
     config::NodeConfig,
@@ -64,7 +64,7 @@ async fn strike(scenario: &Scenario, stream: u64, times: u64) {
 fn assert_no_violation(scenario: &Scenario) {
     let (lines, violations, _) = scenario.trace.take();
     let known = scenario.machines.all.iter().find_map(|machine| machine.door(0));
-    let places = known.map(|door| crate::node::manage::places(door.coordinator.shard())["partitions"].to_string());
+    let places = known.map(|door| distdb::node::manage::places(door.coordinator.shard())["partitions"].to_string());
     assert!(violations.is_empty(), "{}\n{places:?}\nseed {}: {violations:#?}", lines.join("\n"), scenario.plan.seed);
 }
 

@@ -1,5 +1,5 @@
-//! Feeds arbitrary bytes to `distdb::testing::any_bytes::frames`.
+//! Feeds arbitrary bytes to `distdb_sim::any_bytes::frames`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb::testing::any_bytes::frames(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb_sim::any_bytes::frames(bytes));

@@ -1,5 +1,5 @@
-//! Feeds arbitrary bytes to `distdb::testing::any_bytes::log`.
+//! Feeds arbitrary bytes to `distdb_sim::any_bytes::log`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb::testing::any_bytes::log(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb_sim::any_bytes::log(bytes));

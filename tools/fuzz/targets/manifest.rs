@@ -1,5 +1,5 @@
-//! Feeds arbitrary bytes to `distdb::testing::any_bytes::manifest`.
+//! Feeds arbitrary bytes to `distdb_sim::any_bytes::manifest`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb::testing::any_bytes::manifest(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb_sim::any_bytes::manifest(bytes));

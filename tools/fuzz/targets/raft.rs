@@ -1,5 +1,5 @@
-//! Feeds arbitrary bytes to `distdb::testing::any_bytes::raft`.
+//! Feeds arbitrary bytes to `distdb_sim::any_bytes::raft`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb::testing::any_bytes::raft(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb_sim::any_bytes::raft(bytes));

@@ -1,5 +1,5 @@
-//! Feeds arbitrary bytes to `distdb::testing::any_bytes::sql`.
+//! Feeds arbitrary bytes to `distdb_sim::any_bytes::sql`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb::testing::any_bytes::sql(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| distdb_sim::any_bytes::sql(bytes));

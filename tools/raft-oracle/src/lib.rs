@@ -3,9 +3,9 @@
 //! The core is compiled from its sources, with the few modules that it uses: the whole of distdb takes minutes to build,
 //! and nothing of it is needed here. The comparison is in `differential.rs`.
 
-#[path = "../../../src/error.rs"]
+#[path = "../../../src/base/error.rs"]
 pub mod error;
-#[path = "../../../src/replication"]
+#[path = "../../../src/catalog/replication"]
 pub mod replication {
     //! Only Raft: the other modes need more of distdb.
 

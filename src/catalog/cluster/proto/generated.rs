@@ -96,7 +96,7 @@ pub struct Median {
     #[prost(uint64, tag = "63")]
     pub row_bytes: u64,
 }
-/// What one node knows about the snapshots of all nodes, its own first (src/control/horizon.rs).
+/// What one node knows about the snapshots of all nodes, its own first (src/shard/control/horizon.rs).
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SnapshotReports {
     /// The sender's last timestamp.
@@ -116,7 +116,7 @@ pub struct SnapshotReport {
     #[prost(uint64, tag = "3")]
     pub serial: u64,
 }
-/// Starts a compaction of all trees of a core, or asks whether it is over (src/control/compaction.rs).
+/// Starts a compaction of all trees of a core, or asks whether it is over (src/shard/control/compaction.rs).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CompactionRequest {
     /// The same in each repetition.
@@ -131,7 +131,7 @@ pub struct CompactionRequest {
     #[prost(uint32, repeated, tag = "4")]
     pub storages: ::prost::alloc::vec::Vec<u32>,
 }
-/// What the first core of a node knows of the connections to all members (src/shard/monitor.rs).
+/// What the first core of a node knows of the connections to all members (src/shard/shard/monitor.rs).
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeLinks {
     #[prost(message, repeated, tag = "1")]
@@ -268,7 +268,7 @@ pub struct Latency {
     #[prost(uint64, tag = "3")]
     pub sum_us: u64,
 }
-/// The newest records of a core's log, newest first (src/tablet/inspect.rs).
+/// The newest records of a core's log, newest first (src/shard/tablet/inspect.rs).
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LogListing {
     #[prost(message, repeated, tag = "1")]
@@ -343,7 +343,7 @@ pub struct SstableEntry {
     #[prost(string, tag = "8")]
     pub last_key: ::prost::alloc::string::String,
 }
-/// Selects the operations by key of one table, or of all (src/kv/ops.rs).
+/// Selects the operations by key of one table, or of all (src/shard/kv/ops.rs).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpsFilter {
     #[prost(uint32, optional, tag = "1")]
@@ -424,7 +424,7 @@ pub struct HintCount {
     #[prost(uint64, tag = "3")]
     pub ops: u64,
 }
-/// Asks a replica of a leader-follower tablet for its log in a vacant epoch (src/control/failover.rs).
+/// Asks a replica of a leader-follower tablet for its log in a vacant epoch (src/shard/control/failover.rs).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogReportRequest {
     #[prost(uint32, tag = "1")]
@@ -619,7 +619,7 @@ pub struct AbortedStatements {
     #[prost(bool, tag = "3")]
     pub is_lost: bool,
 }
-/// Asks a leader to send a damaged follower a copy of its tree, or how far that has come (src/tablet/raft/rebuild.rs).
+/// Asks a leader to send a damaged follower a copy of its tree, or how far that has come (src/shard/tablet/raft/rebuild.rs).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyRequest {
     #[prost(uint32, tag = "1")]
@@ -640,7 +640,7 @@ pub struct CopyProgress {
     #[prost(uint64, optional, tag = "1")]
     pub index: ::core::option::Option<u64>,
 }
-/// A core's scrub, repairs and disk since the node started (src/tablet/scrub.rs).
+/// A core's scrub, repairs and disk since the node started (src/shard/tablet/scrub.rs).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairStatus {
     #[prost(uint64, tag = "1")]

@@ -6,9 +6,7 @@ use super::entry::{Entry, EntryId, GroupId, Index, Payload, ReplicaId, Term};
 use super::log::{Log, Mismatch};
 use super::membership::{History, Membership};
 use super::message::{Body, Message};
-#[cfg(test)]
-use super::options::Broken;
-use super::options::Options;
+use super::options::{Broken, Options};
 use super::random::Random;
 use super::write::Writes;
 use std::sync::Arc;
@@ -182,7 +180,6 @@ impl Core {
 
     /// Sends once everything up to now is durable.
     pub fn send_when_durable(&mut self, to: ReplicaId, body: Body) {
-        #[cfg(test)]
         if self.options.is_broken(Broken::AckBeforeDurable) && to != self.id {
             return self.send(to, body);
         }
@@ -223,7 +220,6 @@ impl Core {
         let (truncate_from, entries) = self.log.take_unwritten();
         let number = self.writes.begin(self.log.last().index);
         let hard_state = HardState { term: self.term, vote: self.vote, commit: self.log.commit() };
-        #[cfg(test)]
         let hard_state = match self.options.is_broken(Broken::VotesNotPersisted) {
             true => HardState { vote: None, ..hard_state },
             false => hard_state,

@@ -7,7 +7,6 @@ use super::duties::{ReadReady, Snapshot};
 use super::entry::{EntryId, Index, Payload, ReplicaId};
 use super::membership::Membership;
 use super::message::Body;
-#[cfg(test)]
 use super::options::Broken;
 use super::progress::{Flow, Progress};
 use super::read::{Lease, Read, Reads};
@@ -274,7 +273,6 @@ impl Leader {
         let index = Index(self.agreed(core, core.log.durable().0, |peer| peer.matched.0));
         core.everywhere = self.peers.iter().map(|peer| peer.matched).fold(index, Index::min);
         let of_this_term = core.log.term_at(index) == Some(core.term);
-        #[cfg(test)]
         let of_this_term = of_this_term || core.options.is_broken(Broken::CommitOfEarlierTerm);
         let news = of_this_term && core.log.commit_to(index);
         self.announce |= news && (core.options.announce_commits || core.appointed.is_some());
@@ -378,7 +376,6 @@ impl Leader {
         if self.lease.holds() && core.options.lease_reads {
             return self.answer_reads(core, self.reads.round);
         }
-        #[cfg(test)]
         if core.options.is_broken(Broken::ReadWithoutQuorum) {
             return self.answer_reads(core, self.reads.round);
         }

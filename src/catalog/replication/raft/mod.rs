@@ -43,6 +43,8 @@ mod progress;
 mod random;
 mod read;
 mod refusal;
+#[doc(hidden)]
+pub mod round_trip;
 mod show;
 mod standing;
 mod wire;
@@ -58,8 +60,6 @@ pub use group::{Group, RoleName, Status, Stored};
 pub use heartbeat::Coalescer;
 pub use membership::{Change, Membership};
 pub use message::{Body, Message};
-#[cfg(test)]
-pub use options::Broken;
-pub use options::Options;
+pub use options::{Broken, Options};
 pub use refusal::Refusal;
 pub use wire::decode;

@@ -45,13 +45,11 @@ pub struct Options {
     /// Reads that wait for their round; further ones are refused.
     pub reads_waiting_max: usize,
     /// A rule that is left out, to show that the checks in `tests` find out.
-    #[cfg(test)]
     #[doc(hidden)]
     pub broken: Option<Broken>,
 }
 
 /// Rules that a control leaves out.
-#[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
     /// A vote is given, and forgotten by a crash.
@@ -84,7 +82,6 @@ impl Default for Options {
             log_bytes_max: 16 << 20,
             spread_bytes_max: 8 << 10,
             reads_waiting_max: 4096,
-            #[cfg(test)]
             broken: None,
         }
     }
@@ -119,8 +116,8 @@ impl Options {
         Ok(())
     }
 
-    #[cfg(test)]
+    /// The simulator links this crate without `cfg(test)`, so debug assertions also mark a test build.
     pub(super) fn is_broken(&self, rule: Broken) -> bool {
-        self.broken == Some(rule)
+        cfg!(any(test, debug_assertions)) && self.broken == Some(rule)
     }
 }

@@ -4,6 +4,7 @@ use super::{check_replaceable, check_row, mutator_of, positions_read, read_value
 use crate::{
     base::{
         batch::{Batch, value_bytes},
+        boxed::boxed,
         merge::Mutation,
         modes::Conflict,
         sqlstate::SqlState,
@@ -90,12 +91,12 @@ impl Inserter {
         let (policies, context) = (self.policies.clone(), self.writer.context.clone());
         if let Some(program) = policies.as_ref().and_then(|checks| checks.inserted.as_ref()) {
             for (values, _) in &proposed {
-                Box::pin(check_row(execution, program, values, &context)).await?;
+                boxed(check_row(execution, program, values, &context)).await?;
             }
         }
         if let Some(program) = policies.as_ref().and_then(|checks| checks.replaced.as_ref()) {
             for (values, _) in &proposed {
-                Box::pin(check_replaceable(execution, program, values, &context)).await?;
+                boxed(check_replaceable(execution, program, values, &context)).await?;
             }
         }
         inserts.iter().for_each(|insert| execution.count_op(&catalog, &table, &insert.key));
@@ -123,14 +124,14 @@ impl Inserter {
                 (true, _, Some(_)) => return Err(affected_twice()),
                 (false, Some(old), Some(update)) => {
                     if let Some(program) = policies.as_ref().and_then(|checks| checks.before_update.as_ref()) {
-                        Box::pin(check_row(execution, program, &read_values(&table, &old, 0), &context)).await?;
+                        boxed(check_row(execution, program, &read_values(&table, &old, 0), &context)).await?;
                     }
                     let updated =
                         execution.evaluate(|| updated(&mutator, (&table, update), old, &values, &context)).await?;
                     if let Some((program, (_, new))) =
                         policies.as_ref().and_then(|checks| checks.updated.as_ref()).zip(updated.as_ref())
                     {
-                        Box::pin(check_row(execution, program, new, &context)).await?;
+                        boxed(check_row(execution, program, new, &context)).await?;
                     }
                     updated
                 }

@@ -14,7 +14,7 @@ use super::{
     pipeline::policies::{check_replaceable, check_row},
 };
 use crate::{
-    base::{batch::Batch, value::Value},
+    base::{batch::Batch, boxed::boxed, value::Value},
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
@@ -109,7 +109,7 @@ async fn modify_rows(
                 }
             };
             if let Some(program) = change.policies.as_ref().and_then(|checks| checks.updated.as_ref()) {
-                Box::pin(check_row(execution, program, &shown, context)).await?;
+                boxed(check_row(execution, program, &shown, context)).await?;
             }
             writer.push(&mutator, mutation, &shown, read[own..].iter().map(|column| column.value(row)))?;
             writer.send_if_full(execution).await?;

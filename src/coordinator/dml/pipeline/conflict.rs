@@ -17,7 +17,7 @@ use super::{
     rows::{Row, Stage, decode},
 };
 use crate::{
-    base::{key, sqlstate::SqlState, value::Value},
+    base::{boxed::boxed, key, sqlstate::SqlState, value::Value},
     catalog::{IndexState, Table, trigger::TriggerEvent},
     coordinator::execution::{Execution, write::layout},
     error::{Error, Result},
@@ -127,7 +127,7 @@ impl Upsert {
         if is_outdated && self.update.is_some() {
             let rows = entries.iter().filter(|(key, _)| is_row(key)).chain(&stored).collect();
             written =
-                Box::pin(written_since(execution, rows, ReadView { statement: scope.view.statement, ..view })).await?;
+                boxed(written_since(execution, rows, ReadView { statement: scope.view.statement, ..view })).await?;
         }
         self.settle(execution, pipeline, (table, &layout), (&keys[..], &entries)).await?;
         for (row, keys) in proposed.into_iter().zip(keys) {
@@ -159,7 +159,7 @@ impl Upsert {
             let existing = Row { key: key.clone(), old: decode(&insert.rules, value)?, ..row };
             let updated = self.update(execution, pipeline, (existing, origin), scope).await;
             if updated.as_ref().is_err_and(may_come_from_old_values) {
-                Box::pin(self.lock(execution, pipeline, &[key])).await?;
+                boxed(self.lock(execution, pipeline, &[key])).await?;
             }
             for row in updated? {
                 self.note(self.keys(table, &layout, &row.old)?, Done::Freed)?;
@@ -180,7 +180,7 @@ impl Upsert {
         view: ReadView,
     ) -> Result<(Values, Held)> {
         if table.indexes.iter().any(|index| index.state == IndexState::Stale) {
-            Box::pin(check_stale_entries(execution, (table, layout), entries, view)).await?;
+            boxed(check_stale_entries(execution, (table, layout), entries, view)).await?;
         }
         let existing = || entries.iter().filter(|_| self.update.is_some());
         let key_of = |(key, value): (&Vec<u8>, &Vec<u8>)| row_key(table, layout, key, value);
@@ -223,10 +223,10 @@ impl Upsert {
             }
         }
         if self.update.is_some() {
-            return Box::pin(self.lock(execution, pipeline, &awaited)).await;
+            return boxed(self.lock(execution, pipeline, &awaited)).await;
         }
         awaited.extend(entries.keys().filter(|key| !is_row(key)).cloned());
-        let remain = Box::pin(row_locks::outlast_writers(execution, pipeline, table, &awaited)).await?;
+        let remain = boxed(row_locks::outlast_writers(execution, pipeline, table, &awaited)).await?;
         if remain { Ok(()) } else { Err(crate::txn::stale_snapshot()) }
     }
 
@@ -253,7 +253,7 @@ impl Upsert {
         };
         // Before the condition, which must not see a hidden row.
         if let Some(policies) = &stage.policies {
-            Box::pin(policies.check_old(execution, stage.event, std::slice::from_ref(&row))).await?;
+            boxed(policies.check_old(execution, stage.event, std::slice::from_ref(&row))).await?;
         }
         if let Some(condition) = &programs.condition {
             let input = input_of(condition, std::slice::from_ref(&row), both);

@@ -6,6 +6,7 @@ use super::{
     foreign_keys, triggers, unique,
 };
 use crate::{
+    base::boxed::boxed,
     coordinator::{
         execution::{Execution, held_rows::RUNS_BEFORE_HOLDING, kept::spill_limits},
         state::constraints::{Event, EventKind},
@@ -29,12 +30,12 @@ pub async fn finish(execution: &mut Execution<'_>, pipeline: &mut Pipeline, may_
         let mut events = std::mem::replace(&mut pipeline.events, next);
         let statement = pipeline.output.claim(execution);
         if events.groups.iter().map(|group| &group.cause).chain(&events.triggers).any(|cause| cause.is_deferrable) {
-            Box::pin(take_out_deferred(execution, &mut events, statement)).await?;
+            boxed(take_out_deferred(execution, &mut events, statement)).await?;
         }
         // Those that the actions add belong to the next round.
         let statement_triggers = pipeline.statement_triggers.pending();
-        Box::pin(run(execution, pipeline, events)).await?;
-        Box::pin(triggers::end_changes(execution, pipeline, statement_triggers)).await?;
+        boxed(run(execution, pipeline, events)).await?;
+        boxed(triggers::end_changes(execution, pipeline, statement_triggers)).await?;
     }
 }
 
@@ -88,7 +89,7 @@ pub async fn run(execution: &mut Execution<'_>, pipeline: &mut Pipeline, mut que
     }
     let called = call_triggers(execution, pipeline, &mut queue).await;
     match pipeline.held_rows.take() {
-        Some(held) => Box::pin(held.finish(execution.connection, called)).await,
+        Some(held) => boxed(held.finish(execution.connection, called)).await,
         None => called,
     }
 }
@@ -118,7 +119,7 @@ async fn call_triggers(execution: &mut Execution<'_>, pipeline: &mut Pipeline, q
             let called = if rules.triggers[place].0.for_each_row {
                 triggers::call(execution, pipeline, (&rules, place), event, (old, new)).await.map(drop)
             } else {
-                Box::pin(triggers::call_queued(execution, pipeline, (&rules, place), event)).await
+                boxed(triggers::call_queued(execution, pipeline, (&rules, place), event)).await
             };
             caller.restore(execution);
             called?;

@@ -3,6 +3,7 @@
 use super::row_locks::may_come_from_old_values;
 use crate::{
     base::{
+        boxed::boxed,
         ids::TableId,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -115,7 +116,7 @@ impl Output {
             self.flush(execution).await?;
         }
         if line > 0 && !may_load {
-            Box::pin(self.note_line(execution, &writes, line)).await?;
+            boxed(self.note_line(execution, &writes, line)).await?;
         }
         self.claim(execution);
         let (_, outlet) = self.pending.get_or_insert_with(|| {
@@ -129,7 +130,7 @@ impl Output {
                 for write in writes {
                     is_full |= batch.push(write)?.is_some();
                 }
-                return if is_full { Box::pin(self.flush(execution)).await } else { Ok(()) };
+                return if is_full { boxed(self.flush(execution)).await } else { Ok(()) };
             }
             Outlet::Few(batch) if !may_load => route_writes(execution, batch, writes).await,
             _ => {

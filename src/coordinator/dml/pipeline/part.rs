@@ -15,7 +15,7 @@ use super::{
     triggers::{begin_change, queue_statement_triggers},
 };
 use crate::{
-    base::{batch::Batch, sqlstate::SqlState, value::Value},
+    base::{batch::Batch, boxed::boxed, sqlstate::SqlState, value::Value},
     catalog::trigger::TriggerEvent,
     coordinator::{
         dml::insert::InsertInput,
@@ -74,7 +74,7 @@ impl Part {
             let pipeline = &mut *run.pipeline()?;
             if !change.rules.triggers.is_empty() {
                 for (event, assigned) in change.events() {
-                    Box::pin(begin_change(execution, pipeline, &change.rules, event, &assigned)).await?;
+                    boxed(begin_change(execution, pipeline, &change.rules, event, &assigned)).await?;
                 }
             }
             pipeline.calls = change.row_calls;
@@ -132,7 +132,7 @@ impl Part {
                 None => {
                     let rows = still_unchanged(execution, pipeline, change, rows).await?;
                     if let Some(policies) = &stage.policies {
-                        Box::pin(policies.check_old(execution, stage.event, &rows)).await?;
+                        boxed(policies.check_old(execution, stage.event, &rows)).await?;
                     }
                     stage.apply(execution, pipeline, rows, Some(origin.ignoring_with_queries())).await?
                 }
@@ -160,13 +160,13 @@ impl Part {
             };
             if let Some((views, program)) = change.view_checks.as_ref().filter(|_| stage.event != TriggerEvent::Delete)
             {
-                let results = Box::pin(evaluate_in(execution, program, input_of(program, &rows, shown), scope)).await?;
+                let results = boxed(evaluate_in(execution, program, input_of(program, &rows, shown), scope)).await?;
                 check_views(execution, change, views, &results, &rows)?;
             }
             if let Some(program) = &change.returning {
                 let input = input_of(program, &rows, shown);
                 match &mut *returned {
-                    Returned::With(rows) => Box::pin(push_with_rows(execution, program, input, scope, rows)).await?,
+                    Returned::With(rows) => boxed(push_with_rows(execution, program, input, scope, rows)).await?,
                     Returned::Result(rows) => push_returned(execution, program, input, scope, rows).await?,
                 }
             }

@@ -3,6 +3,7 @@
 use crate::{
     base::{
         batch::{Batch, Column},
+        boxed::boxed,
         value::Value,
     },
     catalog::{Object, Privileges},
@@ -72,7 +73,7 @@ pub async fn evaluate_in(
     *rows = records(&input);
     let mut query = execution.query_at(plan, Arc::new(context), scope.view, None)?;
     let mut values = Batch::new(output_types(plan));
-    while let Some(batch) = Box::pin(execution.next_batch(&mut query)).await? {
+    while let Some(batch) = boxed(execution.next_batch(&mut query)).await? {
         values.append(&batch);
     }
     Ok(values)

@@ -4,6 +4,7 @@ use super::{Pipeline, rows::Stage, run::Run};
 use crate::{
     base::{
         batch::Batch,
+        boxed::boxed,
         ids::IndexId,
         key,
         limits::ORDERED_LOCKS_MAX,
@@ -56,7 +57,7 @@ pub async fn lock_first_rows(
     keys.truncate(ORDERED_LOCKS_MAX);
     if keys.len() > 1 {
         let mut pipeline = run.pipeline()?;
-        Box::pin(lock(execution, &mut pipeline, &change.rules.table, &keys, mode)).await?;
+        boxed(lock(execution, &mut pipeline, &change.rules.table, &keys, mode)).await?;
     }
     Ok(ahead)
 }

@@ -13,6 +13,7 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, Column},
+        boxed::boxed,
         features::Feature,
         row,
         sqlstate::SqlState,
@@ -152,14 +153,14 @@ impl Stage {
             let mut fired = 0;
             if fires_ahead {
                 let within = (&mut *pipeline, &*self.rules);
-                fired = Box::pin(self.triggers.fire_ahead(execution, within, rows.as_mut_slice(), &mut backoff)).await;
+                fired = boxed(self.triggers.fire_ahead(execution, within, rows.as_mut_slice(), &mut backoff)).await;
             }
             let given = Vec::from_iter(rows.as_slice()[..fired].iter().map(Row::as_given));
             let part = rows.by_ref().take(fired.max(at_once)).collect();
             let part = match self.prepare(execution, pipeline, part, origin).await {
                 Err(error) if fired > 0 && depends_on_turns(&error) => {
                     for row in given {
-                        Box::pin(self.apply(execution, pipeline, vec![row], origin)).await?;
+                        boxed(self.apply(execution, pipeline, vec![row], origin)).await?;
                     }
                     return Err(error);
                 }
@@ -185,7 +186,7 @@ impl Stage {
             of_new_rows(execution, pipeline, &domains.reading(|at| self.writes(at, &rows)), &rows).await?;
         }
         if self.triggers.has_before() {
-            rows = Box::pin(self.triggers.fire_before(execution, pipeline, rules, rows)).await?;
+            rows = boxed(self.triggers.fire_before(execution, pipeline, rules, rows)).await?;
             if let Some(domains) = domains {
                 of_new_rows(execution, pipeline, &domains.reading(|at| self.writes(at, &rows)), &rows).await?;
             }
@@ -194,7 +195,7 @@ impl Stage {
             return Ok(rows);
         }
         if let Some(origin) = origin.filter(|origin| pipeline.output.may_be_outdated(execution, *origin)) {
-            rows = Box::pin(require_current(execution, pipeline, self, rows, origin)).await?;
+            rows = boxed(require_current(execution, pipeline, self, rows, origin)).await?;
         }
         if has_new {
             complete_new_rows(execution, pipeline, self, &mut rows).await?;
@@ -206,7 +207,7 @@ impl Stage {
         if self.calls != RoutineCalls::None
             && let Some(origin) = origin.filter(|origin| pipeline.output.may_be_outdated(execution, *origin))
         {
-            rows = Box::pin(require_current(execution, pipeline, self, rows, origin)).await?;
+            rows = boxed(require_current(execution, pipeline, self, rows, origin)).await?;
         }
         Ok(rows)
     }
@@ -261,7 +262,7 @@ impl Stage {
         }
         self.triggers.queue_after(execution, pipeline, &self.rules, rows).await?;
         if pipeline.events.is_large(execution) {
-            Box::pin(super::events::shrink(execution, pipeline)).await?;
+            boxed(super::events::shrink(execution, pipeline)).await?;
         }
         Ok(())
     }
@@ -320,7 +321,7 @@ async fn complete_new_rows(
         }
     }
     if let Some(policies) = &stage.policies {
-        Box::pin(policies.check_new(execution, stage.event, rows)).await?;
+        boxed(policies.check_new(execution, stage.event, rows)).await?;
     }
     let table = &*rules.table;
     let null_column = |row: &Row| table.live_columns().find(|(at, column)| column.not_null && row.new[*at].is_null());

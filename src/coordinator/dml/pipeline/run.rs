@@ -10,7 +10,7 @@ use super::{
     program::StatementScope,
 };
 use crate::{
-    base::{ids::TableId, limits::BATCH_ROWS, value::Value},
+    base::{boxed::boxed, ids::TableId, limits::BATCH_ROWS, value::Value},
     coordinator::{
         dml::insert::InsertInput,
         execution::{Execution, host::Served, kept::row_store, subplans::run_early, with_rows::WithQueries},
@@ -166,10 +166,10 @@ impl Run {
                 continue;
             }
             if self.prelude[place].change.is_some() {
-                Box::pin(self.complete(execution, place)).await?;
-                Box::pin(self.change_turns(execution)).await?;
+                boxed(self.complete(execution, place)).await?;
+                boxed(self.change_turns(execution)).await?;
             } else {
-                Box::pin(self.run_subquery(execution, place)).await?;
+                boxed(self.run_subquery(execution, place)).await?;
             }
         }
         Ok(())
@@ -214,7 +214,7 @@ impl Run {
         let plan = PartPlan { place: Some(place), change, input: &step.subplan.plan, needs: &step.needs };
         if self.waiting.get() >= WAITING_MAX {
             for earlier in (0..place).filter(|earlier| self.prelude[*earlier].change.is_some()) {
-                Box::pin(self.complete(execution, earlier)).await?;
+                boxed(self.complete(execution, earlier)).await?;
             }
         }
         self.change_turns(execution).await?;

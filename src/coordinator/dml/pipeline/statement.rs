@@ -7,6 +7,7 @@ use super::{
     run::Run,
 };
 use crate::{
+    base::boxed::boxed,
     coordinator::execution::{Execution, kept::Kept, with_rows::WithQueries},
     error::Result,
     sql::{expr::Context, plan::write::WritePlan},
@@ -27,7 +28,7 @@ pub async fn run_write(execution: &mut Execution<'_>, plan: &WritePlan, context:
     execution.state.with_queries = None;
     let Err(error) = done else { return done };
     let mut pipeline = run.pipeline()?;
-    let error = Box::pin(pipeline.output.fail_unless_stale(execution, error)).await;
+    let error = boxed(pipeline.output.fail_unless_stale(execution, error)).await;
     Err(error)
 }
 
@@ -49,7 +50,7 @@ async fn run_parts(execution: &mut Execution<'_>, run: &Run, plan: &WritePlan) -
     }
     // As in PostgreSQL, the last WITH query ends first.
     for place in (0..plan.prelude.len()).rev().filter(|place| plan.prelude[*place].change.is_some()) {
-        Box::pin(run.complete(execution, place)).await?;
+        boxed(run.complete(execution, place)).await?;
     }
     let mut pipeline = run.pipeline()?;
     finish(execution, &mut pipeline, true).await?;

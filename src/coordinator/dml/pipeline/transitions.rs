@@ -2,6 +2,7 @@
 
 use crate::{
     base::{
+        boxed::boxed,
         ids::TableId,
         types::{DataType, TypeKind},
         value::Value,
@@ -33,7 +34,7 @@ impl TransitionTable {
         let parameter = match self.parameter.take().or_else(|| self.rows.values_in_memory().map(Value::array)) {
             Some(parameter) => parameter,
             None => {
-                let (file, blocks) = Box::pin(self.rows.share()).await?;
+                let (file, blocks) = boxed(self.rows.share()).await?;
                 Value::Record([Value::Int8(file as i64), Value::Oid(blocks)].into())
             }
         };

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{RoleId, TableId},
         lock_mode::RowLockMode,
         value::Value,
@@ -290,7 +291,7 @@ impl RowTriggers {
         let role = queuing_role(execution)?;
         let mut holds = Vec::with_capacity(self.after.len());
         for &place in &self.after {
-            holds.push(Box::pin(conditions(execution, pipeline, rules, place, rows)).await?);
+            holds.push(boxed(conditions(execution, pipeline, rules, place, rows)).await?);
         }
         for (number, row) in rows.iter().enumerate() {
             for (&place, _) in self.after.iter().zip(&holds).filter(|(_, holds)| holds[number]) {
@@ -346,7 +347,7 @@ pub async fn call(
         held_rows: pipeline.held_rows.clone(),
         ..TriggerCall::new(trigger, &rules.table, event, rows)
     };
-    Box::pin(call_trigger(execution, call)).await
+    boxed(call_trigger(execution, call)).await
 }
 
 async fn call_for_statement(
@@ -374,7 +375,7 @@ pub async fn begin_change(
         if trigger.timing == TriggerTiming::After {
             after.push((rules.clone(), place, event, queuing_role(execution)?));
         } else if pipeline.statement_triggers.fired.insert((trigger.oid, event)) {
-            Box::pin(call_for_statement(execution, pipeline, (rules, place), event)).await?;
+            boxed(call_for_statement(execution, pipeline, (rules, place), event)).await?;
         }
     }
     let pending = &mut pipeline.statement_triggers.pending;

@@ -10,7 +10,7 @@ use super::{
     rows::Row,
 };
 use crate::{
-    base::{key, sqlstate::SqlState, value::Value},
+    base::{boxed::boxed, key, sqlstate::SqlState, value::Value},
     catalog::{Catalog, Index, Table},
     coordinator::{
         execution::{Execution, locking::unrecorded_values},
@@ -35,7 +35,7 @@ async fn rows_with<'t>(
 ) -> Result<Lookup<'t>> {
     match keys {
         [only] if index.stored_sql().next().is_some() => {
-            Box::pin(Lookup::of_entry(execution, pipeline, (table, index), only)).await
+            boxed(Lookup::of_entry(execution, pipeline, (table, index), only)).await
         }
         _ => Lookup::start(execution, pipeline, (table, positions), keys, &[]).await,
     }
@@ -105,7 +105,7 @@ async fn lock_values(execution: &mut Execution<'_>, table: &Table, keys: Vec<Vec
     let used = transaction.table_use(table).into_iter().collect();
     let locked = cancel.race(transaction.lock(used, keys, timeout)).await;
     if locked.as_ref().is_err_and(|error| error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED) {
-        return Box::pin(transaction.lock_table(table.id, timeout, cancel.requested())).await;
+        return boxed(transaction.lock_table(table.id, timeout, cancel.requested())).await;
     }
     locked
 }

@@ -4,6 +4,7 @@ use super::{Flow, Mode, Read, Run, Stop, steps::Rows};
 use crate::{
     base::{
         batch::{Batch, Column},
+        boxed::boxed,
         ids::TabletId,
         limits::BATCH_BYTES,
         time::Timestamp,
@@ -80,7 +81,7 @@ pub(super) async fn get(
     let found = match &mut run.mode {
         Mode::Cached => return Err(Stop::Declined),
         Mode::Ahead(row) => Lookup::Committed(row.take()),
-        _ => Box::pin(call(run, table, tablet, key.to_vec())).await?,
+        _ => boxed(call(run, table, tablet, key.to_vec())).await?,
     };
     let is_own = matches!(found, Lookup::Own(_));
     found.into_value().as_deref().map(read).transpose()?;
@@ -90,11 +91,11 @@ pub(super) async fn get(
 async fn call(run: &mut Run<'_>, table: &Table, tablet: TabletId, key: Vec<u8>) -> Flow<Lookup> {
     let (kv, view) = (run.shard.kv(), run.view.of_table(table));
     Ok(Lookup::Committed(match &mut run.mode {
-        Mode::Followers(followers) => Box::pin(read_follower(kv, followers, view, (tablet, key))).await?,
+        Mode::Followers(followers) => boxed(read_follower(kv, followers, view, (tablet, key))).await?,
         Mode::Batches(batches) => batches.read((tablet, key)).await?,
         Mode::Latest { has_newer: true, .. } => return Err(Stop::Declined),
         Mode::Latest { has_read, has_newer } => {
-            let mut fetched = Box::pin(reads::fetch(kv, batch_view(&view, true), &[(tablet, key)])).await;
+            let mut fetched = boxed(reads::fetch(kv, batch_view(&view, true), &[(tablet, key)])).await;
             let fetched = fetched.pop().flatten().ok_or(Stop::Declined)?;
             *has_newer =
                 fetched.changed > view.snapshot && !run.shard.transactions().is_broken(Broken::IgnoresNewerRows);
@@ -167,7 +168,7 @@ pub(super) async fn get_many(run: &Run<'_>, table: &Table, keys: &[(TabletId, Ve
     // A batch of keys does not see the transaction's own writes.
     if !missing.is_empty() && view.transaction.is_none() {
         let is_latest = run.shard.transactions().is_broken(Broken::IgnoresNewerRows);
-        let fetched = Box::pin(reads::fetch(run.shard.kv(), batch_view(&view, is_latest), &keys_at(&missing))).await;
+        let fetched = boxed(reads::fetch(run.shard.kv(), batch_view(&view, is_latest), &keys_at(&missing))).await;
         for (place, fetched) in std::mem::take(&mut missing).into_iter().zip(fetched) {
             match fetched {
                 Some(fetched) => keep(place, fetched.value)?,
@@ -176,7 +177,7 @@ pub(super) async fn get_many(run: &Run<'_>, table: &Table, keys: &[(TabletId, Ve
         }
     }
     if !missing.is_empty() {
-        let rest = Box::pin(router.get_prefix(view, &keys_at(&missing))).await?;
+        let rest = boxed(router.get_prefix(view, &keys_at(&missing))).await?;
         if rest.len() < missing.len() {
             return Err(Stop::TooLong);
         }

@@ -14,7 +14,7 @@ pub(super) mod term;
 
 use super::{followers::Followers, inner_plan::with_slots, key_batches::KeyBatches};
 use crate::{
-    base::{batch::Batch, ids::TabletId, limits::BATCH_BYTES, value::Value},
+    base::{batch::Batch, boxed::boxed, ids::TabletId, limits::BATCH_BYTES, value::Value},
     catalog::{Catalog, Keyspace, Table},
     coordinator::state::replicas::ReplicaAccess,
     error::{Error, Result},
@@ -138,7 +138,7 @@ impl<'a> Run<'a> {
     /// Evaluates expressions in a fiber.
     async fn evaluate<T>(&self, work: impl FnOnce(&Context) -> Result<T>) -> Flow<T> {
         let context = self.context.ok_or(Stop::Declined)?;
-        Ok(Box::pin(self.shard.env().run_preemptible(|| work(context))).await?)
+        Ok(boxed(self.shard.env().run_preemptible(|| work(context))).await?)
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::{Run, range::ask_cores};
 use crate::{
-    base::{ids::TabletId, key::PREFIX_BYTES, limits::BATCH_BYTES},
+    base::{boxed::boxed, ids::TabletId, key::PREFIX_BYTES, limits::BATCH_BYTES},
     fragment::range::entries,
     rpc::calls::ReadRange,
     sql::{
@@ -68,7 +68,7 @@ impl Neighbours {
             self.missed.clear();
             self.missed.extend_from_slice(key);
             let rows = self.next_window_rows(tablet)?;
-            let window = Box::pin(Window::read(run, source, (tablet, key), (rows, reverse))).await;
+            let window = boxed(Window::read(run, source, (tablet, key), (rows, reverse))).await;
             let Some(window) = window.filter(|window| self.held.bytes() + window.bytes <= BATCH_BYTES) else {
                 self.begin_pause();
                 return None;

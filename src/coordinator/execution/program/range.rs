@@ -4,6 +4,7 @@ use super::{Flow, Mode, Read, Run, Stop, keys::get_many, steps::Rows};
 use crate::{
     base::{
         batch::Batch,
+        boxed::boxed,
         ids::{IndexId, Seat, TabletId},
         join::try_join_all,
         key::PREFIX_BYTES,
@@ -63,7 +64,7 @@ pub(super) async fn read<'a>(
         must_be_latest: matches!(run.mode, Mode::Latest { .. }),
     };
     let replies = match &range.route {
-        Route::InOrder => Box::pin(ask_in_order(run, (source, keyspace), &mut call)).await?,
+        Route::InOrder => boxed(ask_in_order(run, (source, keyspace), &mut call)).await?,
         Route::All => {
             call.parts.extend(keyspace.tablets().map(|(tablet, positions)| (tablet, positions.clone())));
             ask(run, (source, keyspace), &call).await?
@@ -86,7 +87,7 @@ pub(super) async fn read<'a>(
     }
     let batch = match source.covered.is_some() || call.wants_rows || source.index == IndexId::PRIMARY {
         true => source.decode_entries(&found)?,
-        false => Box::pin(look_up(run, (source, keyspace), &found)).await?,
+        false => boxed(look_up(run, (source, keyspace), &found)).await?,
     };
     Ok(Rows { is_partial, ..Rows::of(batch) })
 }

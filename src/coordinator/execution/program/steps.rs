@@ -4,6 +4,7 @@ use super::{Flow, Read, Run, Stop, keys, lists, range};
 use crate::{
     base::{
         batch::{Batch, Column, selected},
+        boxed::boxed,
         ids::IndexId,
         limits::{BATCH_BYTES, BATCH_ROWS},
         types::Order,
@@ -62,11 +63,11 @@ pub(super) async fn chain<'a>(run: &mut Run<'a>, chain: &'a Chain, joined: &[Val
         Arguments { parameters: run.parameters, computed: &computed, joined: joined.first().unwrap_or(&Value::Null) };
     // Boxed, here and below: every read by key would have to have room for them.
     let rows = match &chain.access {
-        Access::Range(range) => Box::pin(range::read(run, (source, range), arguments)).await?,
-        Access::Keys(list) => Box::pin(lists::keys(run, (source, list), arguments, joined)).await?,
-        Access::Token(condition) => Box::pin(lists::token(run, source, condition)).await?,
-        Access::Union(parts) => Box::pin(lists::union(run, parts, joined)).await?,
-        Access::Key(key) if joined.len() > 1 => Box::pin(keys::partners(run, (source, key), arguments, joined)).await?,
+        Access::Range(range) => boxed(range::read(run, (source, range), arguments)).await?,
+        Access::Keys(list) => boxed(lists::keys(run, (source, list), arguments, joined)).await?,
+        Access::Token(condition) => boxed(lists::token(run, source, condition)).await?,
+        Access::Union(parts) => boxed(lists::union(run, parts, joined)).await?,
+        Access::Key(key) if joined.len() > 1 => boxed(keys::partners(run, (source, key), arguments, joined)).await?,
         Access::Key(key) => match key.locate(arguments, run.keyspace(&source.table)?) {
             None => Rows::default(),
             Some(key) if source.index == IndexId::PRIMARY => Rows::of(keys::row(run, source, key).await?),
@@ -122,7 +123,7 @@ pub(super) async fn apply<'a>(run: &mut Run<'a>, steps: &'a [Step], mut rows: Ro
             Step::Pick(positions) => pick(batch, positions),
             Step::Project(list) => *batch = run.evaluate(|context| project_at_once(list, batch, context)).await?,
             Step::Sort(keys) => sort(batch, keys),
-            Step::Join(with) => Box::pin(join(run, with, &mut rows)).await?,
+            Step::Join(with) => boxed(join(run, with, &mut rows)).await?,
         }
     }
     Ok(rows)
@@ -167,7 +168,7 @@ async fn join<'a>(run: &mut Run<'a>, join: &'a Join, left: &mut Rows) -> Flow<()
         None => Vec::new(),
     };
     let mut right = match join.index_slot {
-        Some(slot) => Box::pin(of_each_key(run, (&join.right, slot), &joined)).await?,
+        Some(slot) => boxed(of_each_key(run, (&join.right, slot), &joined)).await?,
         None => chain(run, &join.right, &joined).await?,
     };
     for (of_left, of_right) in &join.keys {

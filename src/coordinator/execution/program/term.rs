@@ -10,6 +10,7 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, value_bytes},
+        boxed::boxed,
         features::Feature,
         limits::{BATCH_ROWS, SHORT_BATCH_BYTES},
         value::Value,
@@ -148,7 +149,7 @@ impl<'a> Walk<'a> {
         };
         if !is_done {
             let work_table = Rows::of(self.rows.slice(self.expanded, end - self.expanded));
-            let made = Box::pin(steps::apply(&mut self.run, &term.steps, work_table)).await?.batch;
+            let made = boxed(steps::apply(&mut self.run, &term.steps, work_table)).await?.batch;
             // A batch without rows may have any columns.
             if made.rows > 0 {
                 self.bytes += made.bytes();

@@ -8,7 +8,7 @@ mod start;
 
 use super::inner_plan::{InnerPlan, Parent};
 use crate::{
-    base::{batch::Batch, limits::FRAGMENT_BATCHES_MAX},
+    base::{batch::Batch, boxed::boxed, limits::FRAGMENT_BATCHES_MAX},
     coordinator::state::shared::Core,
     error::{Error, Result},
     fragment::exchange::{Admission, FanIn, Sender},
@@ -64,7 +64,7 @@ impl StagedGather {
     /// The next rows; `None` after the last.
     pub async fn next(&mut self, parent: &Parent, core: &Rc<Core>) -> Result<Option<Batch>> {
         if matches!(self.state, State::Waiting) {
-            self.state = State::Running(Box::new(Box::pin(Running::start(&self.gather, parent, core)).await?));
+            self.state = State::Running(Box::new(boxed(Running::start(&self.gather, parent, core)).await?));
         }
         let State::Running(running) = &mut self.state else { return Ok(None) };
         let batch = running.next(core.shard.scratch().budget().batch_bytes()).await?;
@@ -148,7 +148,7 @@ impl Stage {
         for (source, input) in &mut self.inputs {
             measured.sources.resize(measured.sources.len().max(*source + 1), Measurements::default());
             measured.sources[*source] = match input {
-                Input::Fragments(producers) => Box::pin(producers.measurements(subplans)).await,
+                Input::Fragments(producers) => boxed(producers.measurements(subplans)).await,
                 Input::Coordinator { plan, .. } => plan.measurements(subplans).await,
             };
         }

@@ -2,7 +2,7 @@
 
 use super::{Input, Stage};
 use crate::{
-    base::{batch::Batch, ids::Seat, join::try_join_all, position::Intervals},
+    base::{batch::Batch, boxed::boxed, ids::Seat, join::try_join_all, position::Intervals},
     coordinator::{
         execution::{
             gather::targets_of,
@@ -186,7 +186,7 @@ impl Starter<'_> {
                 None => {}
             }
             let Started { input, outboxes, filter } = match &exchange.targets {
-                Some(targets) => Box::pin(self.producers(&exchange.input, targets, distribution)).await?,
+                Some(targets) => boxed(self.producers(&exchange.input, targets, distribution)).await?,
                 None => self.produce_here(&exchange.input, distribution).await?,
             };
             (inputs.outboxes[number].1, filters[number]) = (outboxes, filter);

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, TableId},
         join::join_all,
         sqlstate::SqlState,
@@ -108,7 +109,7 @@ impl TableCopy {
         let (ended, bytes) = (env.now(), copied_bytes(&self.sources));
         // Also without further rows, since the old checkpoint holds back garbage collection.
         if self.saved.is_none_or(|(at, saved)| saved != bytes || ended >= at + ROUND) {
-            match Box::pin(self.save_checkpoint(core)).await {
+            match boxed(self.save_checkpoint(core)).await {
                 Ok(()) => self.saved = Some((ended, bytes)),
                 Err(error) => tracing::debug!(%error, "a change of replication keeps its last checkpoint"),
             }

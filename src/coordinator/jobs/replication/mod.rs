@@ -16,6 +16,7 @@ mod target;
 use super::{POLL, RETRY, change_catalog, running};
 use crate::{
     base::{
+        boxed::boxed,
         ids::{NodeId, Seat, ShardId, TableId},
         sqlstate::SqlState,
     },
@@ -52,7 +53,7 @@ pub(super) async fn run(weak: Weak<Core>) {
             if runner == router.node() && router.core() == ShardId(0) && started.borrow_mut().insert(id) {
                 let (weak, started) = (weak.clone(), started.clone());
                 let job = async move {
-                    Box::pin(Job { id, copy: None, given_up: None, failing_since: None }.run(weak)).await;
+                    boxed(Job { id, copy: None, given_up: None, failing_since: None }.run(weak)).await;
                     started.borrow_mut().remove(&id);
                 };
                 env.spawn(TaskClass::Background, job).detach();
@@ -60,7 +61,7 @@ pub(super) async fn run(weak: Weak<Core>) {
             if !may_take_over(&core, runner) {
                 away_since.remove(&(id, runner));
             } else if env.now() >= *away_since.entry((id, runner)).or_insert(env.now()) + TAKEOVER_AFTER {
-                Box::pin(edit(&core, id, |change| change.runner = router.node())).await;
+                boxed(edit(&core, id, |change| change.runner = router.node())).await;
             }
         }
         drop(core);
@@ -112,8 +113,8 @@ impl Job {
 
     async fn run(mut self, weak: Weak<Core>) {
         while let Some(core) = running(&weak).filter(|core| self.state(core, &core.shard.catalog()).is_some()) {
-            let failure = Box::pin(self.step(&core)).await.err();
-            Box::pin(self.report(&core, failure.as_ref())).await;
+            let failure = boxed(self.step(&core)).await.err();
+            boxed(self.report(&core, failure.as_ref())).await;
             let env = core.shard.env().clone();
             drop(core);
             if failure.is_some() {
@@ -131,11 +132,11 @@ impl Job {
         }
         let copy = match self.copy.take().filter(|copy| copy.target.has_stamps()) {
             Some(copy) => copy,
-            None => Box::pin(TableCopy::begin(core, self.id, self.given_up)).await?,
+            None => boxed(TableCopy::begin(core, self.id, self.given_up)).await?,
         };
         let copy = self.copy.insert(copy);
-        if Box::pin(copy.round(core)).await? {
-            Box::pin(switch::run(core, copy)).await?;
+        if boxed(copy.round(core)).await? {
+            boxed(switch::run(core, copy)).await?;
         }
         Ok(())
     }

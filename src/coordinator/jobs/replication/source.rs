@@ -6,6 +6,7 @@
 use super::{copy::outdated, target::Target};
 use crate::{
     base::{
+        boxed::boxed,
         ids::{Seat, TabletId},
         join::join_all,
         key,
@@ -170,7 +171,7 @@ impl Source {
         if is_paced && bytes > 0 {
             core.shard.tablets().pace_transfer(bytes).await;
         }
-        Box::pin(target.write(core, &self.unwritten)).await?;
+        boxed(target.write(core, &self.unwritten)).await?;
         self.unwritten = Vec::new();
         Ok(())
     }

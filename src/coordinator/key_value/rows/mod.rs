@@ -12,6 +12,7 @@ use self::session::RowSession;
 use super::{RecordOptions, TransactionHandle, invalid, namespace::Namespace, transaction::RecordTransaction};
 use crate::{
     base::{
+        boxed::boxed,
         locking::{KeyLock, TransactionOptions},
         row_scan::RowScan,
         session::SessionToken,
@@ -111,7 +112,7 @@ pub async fn run(coordinator: &Coordinator, transaction: Option<&TransactionHand
     if matches!(call.operation, RowOperation::Put { .. }) && bound::needs_key_lock(&table.table) {
         let mut retry = Retry::default();
         loop {
-            match Box::pin(RecordTransaction::call_rows_alone(coordinator, &call)).await {
+            match boxed(RecordTransaction::call_rows_alone(coordinator, &call)).await {
                 Err(error) if !crate::coordinator::routines::is_raised(&error) => {
                     retry.after(coordinator.shard().kv(), error).await?;
                 }
@@ -146,6 +147,6 @@ pub(super) async fn resolve(coordinator: &Coordinator, name: &TableName) -> Resu
     if let Ok(found) = find() {
         return Ok(found);
     }
-    Box::pin(coordinator.access().refresh()).await;
+    boxed(coordinator.access().refresh()).await;
     find()
 }

@@ -4,6 +4,7 @@ use super::{RowCall, RowOperation, RowSet, bound::BoundCall, statements::Stateme
 use crate::{
     base::{
         batch::value_bytes,
+        boxed::boxed,
         ids::RoleId,
         locking::{KeyLock, TransactionOptions},
         sqlstate::SqlState,
@@ -162,12 +163,12 @@ impl RowSession {
 
     /// Runs a statement, and tells whether it had more rows than fit into a page. Outside a transaction block it commits.
     pub(super) async fn run(&mut self, statement: Statement) -> Result<(RowSet, bool)> {
-        let outcome = Box::pin(self.execute(statement)).await;
+        let outcome = boxed(self.execute(statement)).await;
         // No caller gets them, and they count as memory until they are taken.
         self.session.take_notices();
         let Err(error) = outcome else { return outcome };
         let error = self.session.style().types.resolve_error(error).without_position();
-        Box::pin(self.session.fail(&error)).await;
+        boxed(self.session.fail(&error)).await;
         Err(error)
     }
 

@@ -7,9 +7,10 @@
 //! Invariant: once there is a session, every unlocked key is in the distributed transaction's read set. SQL moves the snapshot by
 //! that set alone, and the commit would not notice a change that such a move has passed.
 
-use super::{lock_wait, read_lock, Access, Accesses, RecordTransaction, SNAPSHOT_MOVES_MAX, TableAccesses};
+use super::{Access, Accesses, RecordTransaction, SNAPSHOT_MOVES_MAX, TableAccesses, lock_wait, read_lock};
 use crate::{
     base::{
+        boxed::boxed,
         locking::{KeyLock, LockStrategy, TransactionOptions},
         sqlstate::SqlState,
         time::Timestamp,
@@ -79,7 +80,7 @@ impl Inner {
         connection.core.shard.kv().catch_up().await?;
         let open = connection.open_transaction();
         open.kv.reads_mut().allow_further_reads();
-        let has_moved = Box::pin(open.kv.move_snapshot_to_now()).await?;
+        let has_moved = boxed(open.kv.move_snapshot_to_now()).await?;
         if has_moved {
             open.made = made.clone();
         }
@@ -89,14 +90,14 @@ impl Inner {
     /// See [`kv::Transaction::commit_with`]. A session does not tell its commit timestamp.
     pub async fn commit_with(self, batch: WriteBatch, lock_wait: Option<Duration>) -> Result<Timestamp> {
         match self.session {
-            Some(mut session) => Box::pin(session.commit_with(batch, lock_wait)).await.map(|()| Timestamp::MIN),
+            Some(mut session) => boxed(session.commit_with(batch, lock_wait)).await.map(|()| Timestamp::MIN),
             None => self.own.commit_with(batch, lock_wait).await,
         }
     }
 
     pub async fn rollback(self) {
         match self.session {
-            Some(mut session) => Box::pin(session.connection().roll_back()).await,
+            Some(mut session) => boxed(session.connection().roll_back()).await,
             None => self.own.rollback().await,
         }
     }
@@ -140,7 +141,7 @@ impl RecordTransaction {
             let table = resolve(&self.coordinator, &call.table).await?;
             self.check_tables(&self.kv().router().catalog())?;
             self.open_session(call).await?;
-            match Box::pin(self.attempt_step(&table, call)).await {
+            match boxed(self.attempt_step(&table, call)).await {
                 Err(error) if !self.is_broken && (error.is_stale_snapshot() || error.is_stale_catalog()) => {
                     self.recover(error).await?;
                 }

@@ -81,12 +81,6 @@ pub(crate) struct HashAggregate {
     usage: Usage,
 }
 
-/// Whether there is an accumulator for an aggregate.
-#[cfg(test)]
-pub(super) fn can_compute(aggregate: &Aggregate) -> bool {
-    accumulator::Accumulator::new(aggregate).is_ok()
-}
-
 /// Rows for one aggregate, with their group numbers.
 struct Portion {
     state: usize,
@@ -392,5 +386,39 @@ fn take_or_halve(
             Ok(())
         }
         taken => taken,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::accumulator::Accumulator;
+    use crate::{
+        base::types::{DataType, TypeKind},
+        sql::expr::{Aggregate, Expr, aggregate, resolve::Slot},
+    };
+
+    /// The binder's table and the operators must agree.
+    #[test]
+    fn every_aggregate_can_be_computed() {
+        for signature in aggregate::SIGNATURES {
+            let place = |slot: &Slot| match slot {
+                Slot::Exact(data_type) => *data_type,
+                Slot::AnyArray => DataType::array_of(TypeKind::Int4),
+                _ => DataType::of(TypeKind::Int4),
+            };
+            let argument = |(position, slot)| Expr::Column { position, data_type: place(slot) };
+            let aggregate = Aggregate {
+                function: signature.function,
+                arguments: signature.arguments.iter().enumerate().map(argument).collect(),
+                distinct: false,
+                filter: None,
+                order_by: Vec::new(),
+                data_type: match signature.result {
+                    Slot::AnyArray => DataType::array_of(TypeKind::Int4),
+                    ref slot => place(slot),
+                },
+            };
+            assert!(Accumulator::new(&aggregate).is_ok(), "{}", signature.name);
+        }
     }
 }

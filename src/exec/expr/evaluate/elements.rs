@@ -13,7 +13,7 @@ use crate::{
 use std::borrow::Cow;
 
 /// The internal function whose arguments are an array and an [`Expr::Let`]. The value of the latter stands for an element.
-pub(crate) const CHECK_ELEMENTS: &str = "check_elements";
+pub const CHECK_ELEMENTS: &str = "check_elements";
 
 impl<'a> Evaluator<'a, '_> {
     /// The array, once the check has passed for all its elements. `None` if the call is of another function.

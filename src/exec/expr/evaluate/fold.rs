@@ -181,7 +181,7 @@ fn call_volatility(function: Function, result: DataType) -> Volatility {
 }
 
 /// The volatility of an expression without that of its parts.
-pub(crate) fn own_volatility(expr: &Expr) -> Volatility {
+pub fn own_volatility(expr: &Expr) -> Volatility {
     match expr {
         Expr::Call { function, data_type, .. } => call_volatility(*function, *data_type),
         Expr::Chain { links, .. } => links

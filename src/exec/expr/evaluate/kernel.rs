@@ -28,7 +28,7 @@ pub(crate) use super::{
 pub(crate) type VectorKernel = fn(&Vectors<'_>) -> Option<ColumnData>;
 
 /// A call of a strict function for all rows of a batch. No operand is the constant NULL.
-pub(crate) struct Vectors<'a> {
+pub struct Vectors<'a> {
     pub function: Function,
     pub operands: &'a [Operand<'a>],
     pub types: &'a [DataType],
@@ -75,7 +75,7 @@ fn is_point_in_time(kind: TypeKind) -> bool {
 
 /// The rows of a batch, for loops that must not look at the data under a NULL.
 #[derive(Clone, Copy)]
-pub(crate) struct Rows<'a> {
+pub struct Rows<'a> {
     pub count: usize,
     pub nulls: Option<&'a Bitmap>,
 }

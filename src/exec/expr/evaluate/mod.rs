@@ -17,7 +17,7 @@ mod cast;
 mod compare;
 mod datetime;
 mod decimal;
-pub(crate) mod elements;
+pub mod elements;
 mod fold;
 mod in_list;
 pub(crate) mod kernel;
@@ -35,9 +35,9 @@ pub(crate) use arithmetic::{
     check_float, float_overflow, float_underflow, integer_of, is_whole_operator, out_of_range, whole_values,
     whole_words,
 };
-pub(crate) use fold::own_volatility;
+pub use fold::own_volatility;
 pub use fold::{constant, fold, volatility};
-pub(crate) use meter::is_too_much;
+pub use meter::is_too_much;
 pub(crate) use operand::Operand;
 
 use super::{Context, Expr};

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 /// A column, or one value that stands for all rows.
 #[derive(Clone, Debug)]
-pub(crate) enum Operand<'a> {
+pub enum Operand<'a> {
     Constant(Value),
     Column(Cow<'a, Column>),
 }
@@ -137,7 +137,7 @@ pub(crate) fn either_null(left: Option<&Bitmap>, right: Option<&Bitmap>) -> Opti
 
 /// One side of a binary loop.
 #[derive(Clone, Copy)]
-pub(crate) enum Side<'a, T> {
+pub enum Side<'a, T> {
     Same(T),
     Rows(&'a [T]),
 }

@@ -5,8 +5,8 @@ use crate::{
     base::{
         batch::{Batch, Column},
         datetime::{MICROS_PER_DAY, Zone},
-        generate::Generator,
-        numeric::{Numeric, decimal::tests::any_decimal},
+        generate::{Generator, any_decimal},
+        numeric::Numeric,
         types::{DataType, TypeKind as K},
         value::{Interval, Value},
     },

@@ -68,7 +68,7 @@ pub(crate) fn like(call: &Vectors<'_>) -> Option<ColumnData> {
     Some(ColumnData::Bool(matches))
 }
 
-pub(crate) fn starts_with(call: &Vectors<'_>) -> Option<ColumnData> {
+pub fn starts_with(call: &Vectors<'_>) -> Option<ColumnData> {
     let (strings, [Operand::Constant(Value::Text(prefix))]) = text_and_rest(call)? else { return None };
     Some(ColumnData::Bool(strings.iter_bytes().map(|text| text.starts_with(prefix.as_bytes())).collect()))
 }

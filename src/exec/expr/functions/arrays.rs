@@ -20,12 +20,12 @@ use crate::{
 use std::{cmp::Ordering, iter, ops::Range, sync::Arc};
 
 /// `a[i]`: array, then one index per dimension.
-pub(crate) const SUBSCRIPT: Entry = overloaded("Subscript", &[], |_, arguments| subscript(arguments));
+pub const SUBSCRIPT: Entry = overloaded("Subscript", &[], |_, arguments| subscript(arguments));
 
 /// `a[low:high]`: array, low, high; NULL means the array's own limit.
-pub(crate) const SLICE: Entry = overloaded("Slice", &[], |_, arguments| slice(arguments));
+pub const SLICE: Entry = overloaded("Slice", &[], |_, arguments| slice(arguments));
 
-pub(crate) const ARRAY_APPEND: Entry = overloaded(
+pub const ARRAY_APPEND: Entry = overloaded(
     "ArrayAppend",
     &[
         overload(284, "array_append", &[ARRAY, ELEMENT], ARRAY).nullable(),
@@ -34,7 +34,7 @@ pub(crate) const ARRAY_APPEND: Entry = overloaded(
     |_, arguments| add_element(&arguments[0], &arguments[1], false),
 );
 
-pub(crate) const ARRAY_CONCATENATE: Entry = overloaded(
+pub const ARRAY_CONCATENATE: Entry = overloaded(
     "ArrayConcatenate",
     &[
         overload(286, "array_cat", &[ARRAY, ARRAY], ARRAY).nullable(),

@@ -125,7 +125,7 @@ fn utf8_only(encoding: &str) -> Result<()> {
 }
 
 /// Lower-case hexadecimal digits.
-pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
+pub fn hexadecimal(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() * 2);
     for byte in charged(bytes.iter(), 4) {
         for digit in [byte >> 4, byte & 15] {

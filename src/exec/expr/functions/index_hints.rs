@@ -7,9 +7,9 @@ use crate::{
 };
 
 /// Takes the number of an index, and a condition over its keys.
-pub(crate) const HINT: &str = "index_hint";
+pub const HINT: &str = "index_hint";
 /// Stands for the key at a place of that index.
-pub(crate) const KEY: &str = "index_key";
+pub const KEY: &str = "index_key";
 
 pub(crate) const ENTRIES: &[Entry] =
     &[internal(HINT, |_, _| Ok(Value::Bool(true))).nullable().stable(), internal(KEY, |_, _| Ok(Value::Null)).stable()];

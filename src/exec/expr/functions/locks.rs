@@ -131,35 +131,35 @@ fn channels(_: &Call<'_>, _: &[Value]) -> Result<Rows> {
 }
 
 /// The condition that locks the row with this key. It is false if the row is skipped.
-pub(crate) fn row_lock(table: TableId, key: Expr, mode: RowLockMode, wait: LockWait) -> Result<Expr> {
+pub fn row_lock(table: TableId, key: Expr, mode: RowLockMode, wait: LockWait) -> Result<Expr> {
     let number = |number: i64| Expr::Literal { value: Value::Int8(number), data_type: DataType::of(TypeKind::Int8) };
     let arguments = vec![key, number(table.0.into()), number(mode as i64), number(wait as i64)];
     Ok(Expr::Call { function: find_internal(LOCK_ROW)?, arguments, data_type: DataType::of(TypeKind::Bool) })
 }
 
 /// Whether an expression is a call that takes or releases an advisory lock, or notifies.
-pub(crate) fn locks_or_notifies(expr: &Expr) -> bool {
+pub fn locks_or_notifies(expr: &Expr) -> bool {
     let Expr::Call { function, .. } = expr else { return false };
     let name = function.entry().map(|entry| entry.signature.name);
     name.is_some_and(|name| name == "pg_notify" || name.contains("_advisory_"))
 }
 
 /// The table whose rows a condition locks, if it is such a call.
-pub(crate) fn locked_table(expr: &Expr) -> Option<TableId> {
+pub fn locked_table(expr: &Expr) -> Option<TableId> {
     let Expr::Call { function, arguments, .. } = expr else { return None };
     let Some(Expr::Literal { value: Value::Int8(table), .. }) = arguments.get(1) else { return None };
     function.entry().filter(|entry| entry.signature.name == LOCK_ROW).map(|_| TableId(*table as u32))
 }
 
 /// Whether a condition is such a call for FOR UPDATE without NOWAIT or SKIP LOCKED.
-pub(crate) fn waits_for_update(expr: &Expr) -> bool {
+pub fn waits_for_update(expr: &Expr) -> bool {
     let Expr::Call { arguments, .. } = expr else { return false };
     let is = |place: usize, wanted: i64| matches!(arguments.get(place), Some(Expr::Literal { value: Value::Int8(it), .. }) if *it == wanted);
     locked_table(expr).is_some() && is(2, RowLockMode::Update as i64) && is(3, LockWait::Wait as i64)
 }
 
 /// Whether such a call skips a row that it cannot lock.
-pub(crate) fn skips_locked(expr: &Expr) -> bool {
+pub fn skips_locked(expr: &Expr) -> bool {
     let Expr::Call { arguments, .. } = expr else { return false };
     let Some(Expr::Literal { value: Value::Int8(wait), .. }) = arguments.get(3) else { return false };
     *wait == LockWait::SkipLocked as i64

@@ -21,13 +21,13 @@ use crate::{
 };
 use std::{cmp::Ordering, ops::RangeInclusive};
 
-pub(crate) const GREATEST: Entry = overloaded(
+pub const GREATEST: Entry = overloaded(
     "Greatest",
     &[overload(71, "greatest", &[COMPATIBLE], COMPATIBLE).variadic().nullable()],
     |call, arguments| Ok(extreme(call, arguments, Ordering::Greater)),
 );
 
-pub(crate) const LEAST: Entry = overloaded(
+pub const LEAST: Entry = overloaded(
     "Least",
     &[overload(72, "least", &[COMPATIBLE], COMPATIBLE).variadic().nullable()],
     |call, arguments| Ok(extreme(call, arguments, Ordering::Less)),

@@ -8,24 +8,24 @@ pub mod arithmetic;
 pub(crate) mod array_order;
 pub mod arrays;
 pub(crate) mod assign;
-pub(crate) mod backend;
+pub mod backend;
 pub(crate) mod bit_strings;
 pub(crate) mod bits_of_bytes;
 pub mod bytes;
 pub(crate) mod citext;
 pub(crate) mod crypto;
-pub(crate) mod current_of;
+pub mod current_of;
 pub mod datetime;
 mod datetime_operators;
 pub(crate) mod degrees;
 pub(crate) mod digits;
 mod format;
-pub(crate) mod full_text;
+pub mod full_text;
 mod hash;
-pub(crate) mod index_hints;
+pub mod index_hints;
 pub(crate) mod indirect;
-pub(crate) mod json;
-pub(crate) mod locks;
+pub mod json;
+pub mod locks;
 pub(crate) mod log_positions;
 pub mod math;
 pub(crate) mod network;
@@ -33,19 +33,19 @@ pub(crate) mod ordered_set;
 pub(crate) mod passwords;
 pub mod quote;
 pub(crate) mod random;
-pub(crate) mod redundant_updates;
+pub mod redundant_updates;
 pub mod regexp;
-pub(crate) mod routines;
-pub(crate) mod row_identity;
-pub(crate) mod sequences;
-pub(crate) mod series;
+pub mod routines;
+pub mod row_identity;
+pub mod sequences;
+pub mod series;
 pub(crate) mod server;
 pub mod session;
 pub(crate) mod statistics;
 pub mod strings;
-pub(crate) mod subquery;
+pub mod subquery;
 pub(crate) mod text_search;
-pub(crate) mod transactions;
+pub mod transactions;
 pub(crate) mod unicode;
 pub(crate) mod user_types;
 pub(crate) mod uuids;
@@ -68,7 +68,7 @@ use crate::{
 pub const RESULT_BYTES_MAX: usize = limits::ROW_BYTES_MAX;
 
 /// One call, without its argument values.
-pub(crate) struct Call<'a> {
+pub struct Call<'a> {
     pub function: Function,
     /// Types of the arguments.
     pub types: &'a [DataType],
@@ -79,7 +79,7 @@ pub(crate) struct Call<'a> {
 
 /// What calls of one expression keep from row to row.
 #[derive(Default)]
-pub(crate) struct Scratch {
+pub struct Scratch {
     pub regexp: regexp::Cache,
     /// How many calls with the same arguments follow this one, as far as that is known.
     pub repeats: std::cell::Cell<usize>,
@@ -120,7 +120,7 @@ pub(crate) fn rows(call: &Call<'_>, arguments: &[Value]) -> Result<Rows> {
 }
 
 /// The rows of a table function that has computed all of them.
-pub(crate) fn rows_of(values: Vec<Value>) -> Rows {
+pub fn rows_of(values: Vec<Value>) -> Rows {
     Box::new(values.into_iter().map(Ok))
 }
 
@@ -133,7 +133,7 @@ fn flat_bytes(value: &Value) -> usize {
 }
 
 /// An argument that the signature says is text.
-pub(crate) fn text(arguments: &[Value], position: usize) -> Result<&str> {
+pub fn text(arguments: &[Value], position: usize) -> Result<&str> {
     match arguments.get(position) {
         Some(Value::Text(text)) => Ok(text),
         other => Err(mistyped("text", position, other)),
@@ -149,7 +149,7 @@ pub(crate) fn bytea(arguments: &[Value], position: usize) -> Result<&[u8]> {
 }
 
 /// An argument that the signature says is an integer of any width.
-pub(crate) fn integer(arguments: &[Value], position: usize) -> Result<i64> {
+pub fn integer(arguments: &[Value], position: usize) -> Result<i64> {
     match arguments.get(position) {
         Some(value) => value.as_integer().ok_or_else(|| mistyped("an integer", position, Some(value))),
         None => Err(mistyped("an integer", position, None)),
@@ -195,7 +195,7 @@ pub(crate) fn append(out: &mut String, piece: &str) -> Result<()> {
 }
 
 /// Fails if a result of so many bytes would be too long.
-pub(crate) fn check_length(bytes: usize) -> Result<()> {
+pub fn check_length(bytes: usize) -> Result<()> {
     if bytes > RESULT_BYTES_MAX { Err(too_long()) } else { Ok(()) }
 }
 

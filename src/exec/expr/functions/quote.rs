@@ -19,13 +19,13 @@ use crate::{
 #[doc(hidden)]
 pub use crate::sql::names::literal;
 
-pub(crate) const QUOTE_LITERAL: Entry = overloaded(
+pub const QUOTE_LITERAL: Entry = overloaded(
     "QuoteLiteral",
     &[overload(133, "quote_literal", &[TEXT], TEXT), overload(134, "quote_literal", &[ANY], TEXT).stable()],
     quote_value,
 );
 
-pub(crate) const QUOTE_NULLABLE: Entry = overloaded(
+pub const QUOTE_NULLABLE: Entry = overloaded(
     "QuoteNullable",
     &[
         overload(135, "quote_nullable", &[TEXT], TEXT).nullable(),

@@ -7,11 +7,11 @@ use crate::{
 };
 
 /// Triggers store it.
-pub(crate) const OID: u32 = 1291;
-pub(crate) const NAME: &str = "suppress_redundant_updates_trigger";
+pub const OID: u32 = 1291;
+pub const NAME: &str = "suppress_redundant_updates_trigger";
 
 /// Fails for a trigger with this function that could never run.
-pub(crate) fn check(trigger: &Trigger) -> Result<()> {
+pub fn check(trigger: &Trigger) -> Result<()> {
     let is_before_rows = trigger.timing == TriggerTiming::Before && trigger.for_each_row;
     if is_before_rows && trigger.events.iter().all(|event| *event == TriggerEvent::Update) {
         return Ok(());
@@ -21,7 +21,7 @@ pub(crate) fn check(trigger: &Trigger) -> Result<()> {
 }
 
 /// Whether two rows would be stored alike. Equality is not enough: 1.0 equals 1.00, and a day equals 24 hours.
-pub(crate) fn is_unchanged(old: &[Value], new: &[Value]) -> bool {
+pub fn is_unchanged(old: &[Value], new: &[Value]) -> bool {
     let is_same = |(old, new): (&Value, &Value)| {
         fiber::charge(50 + old.heap_bytes());
         match (old, new) {

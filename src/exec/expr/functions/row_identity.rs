@@ -22,17 +22,17 @@ use crate::{
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The stored key of a row as text.
-pub(crate) const ROW_IDENTITY: &str = "row_identity";
-pub(crate) const TID_OF_STORED_KEY: &str = "tid_of_stored_key";
-pub(crate) const TID_OF_INTEGER: &str = "tid_of_integer";
+pub const ROW_IDENTITY: &str = "row_identity";
+pub const TID_OF_STORED_KEY: &str = "tid_of_stored_key";
+pub const TID_OF_INTEGER: &str = "tid_of_integer";
 /// The least and the greatest integer that can have a `tid`.
-pub(crate) const INTEGER_BOUNDS: [&str; 2] = ["least_of_tid", "greatest_of_tid"];
+pub const INTEGER_BOUNDS: [&str; 2] = ["least_of_tid", "greatest_of_tid"];
 /// Gives its argument, a text or an array that is compared with keys, and fails if that has the text of a `tid`.
-pub(crate) const KEY_TEXT: &str = "key_text";
+pub const KEY_TEXT: &str = "key_text";
 /// The same where only equality matters and the rows' `tid`s are hashes. It fails only for a text that could be one of those.
-pub(crate) const UNHASHED_KEY_TEXT: &str = "unhashed_key_text";
+pub const UNHASHED_KEY_TEXT: &str = "unhashed_key_text";
 /// Takes the number of a row among those with its `tid`, and fails unless that is 1.
-pub(crate) const IS_ONLY_ROW: &str = "is_only_row_of_tid";
+pub const IS_ONLY_ROW: &str = "is_only_row_of_tid";
 
 const ROWS_PER_BLOCK: u64 = 256;
 const FIRST_HASHED_BLOCK: u64 = 1 << 31;
@@ -61,14 +61,14 @@ fn is_only_row(number: i64) -> Result<Value> {
 }
 
 /// Whether a literal begins as a `tid` or an array of them does.
-pub(crate) fn starts_like_tid(written: &str) -> bool {
+pub fn starts_like_tid(written: &str) -> bool {
     let start = written.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '{' | '"'));
     let block = start.strip_prefix('(').and_then(|rest| rest.split_once(','));
     block.is_some_and(|(block, _)| block.trim().parse::<u64>().is_ok())
 }
 
 /// Whether the text of a `tid`, or of an array of them, names a block of hashes.
-pub(crate) fn has_hashed_block(written: &str) -> bool {
+pub fn has_hashed_block(written: &str) -> bool {
     let mut blocks = written.split('(').filter_map(|rest| rest.split_once(',')?.0.trim().parse::<u32>().ok());
     blocks.any(|block| u64::from(block) >= FIRST_HASHED_BLOCK)
 }

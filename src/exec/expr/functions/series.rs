@@ -14,9 +14,9 @@ use crate::{
 use std::cmp::Ordering;
 
 /// The name of the function that counts.
-pub(crate) const SERIES: &str = "generate_series";
+pub const SERIES: &str = "generate_series";
 /// The name of the function that gives the elements of an array.
-pub(crate) const UNNEST: &str = "unnest";
+pub const UNNEST: &str = "unnest";
 
 pub(crate) const ENTRIES: &[Entry] = &[
     set_of(SERIES, &[INT4, INT4, INT4], INT4, generate_series).optional(1),

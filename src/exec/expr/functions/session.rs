@@ -19,7 +19,7 @@ use crate::{
 /// What `version()` and `server_version` say: the PostgreSQL release whose behaviour is followed.
 pub const SERVER_VERSION: &str = "15.0";
 
-pub(crate) const CURRENT_USER: Entry = overloaded(
+pub const CURRENT_USER: Entry = overloaded(
     "CurrentUser",
     &[
         overload(222, "current_user", &[], NAME).stable(),
@@ -30,7 +30,7 @@ pub(crate) const CURRENT_USER: Entry = overloaded(
     |call, _| Ok(Value::text(&call.context.session.user)),
 );
 
-pub(crate) const TYPE_OF: Entry =
+pub const TYPE_OF: Entry =
     overloaded("TypeOf", &[overload(229, "pg_typeof", &[ANY], REGTYPE).nullable().stable()], |call, _| {
         Ok(Value::Oid(call.types.first().map_or(0, DataType::oid)))
     });
@@ -204,7 +204,7 @@ fn format_type(arguments: &[Value]) -> Result<Value> {
     }))
 }
 
-pub(crate) const SIZE_UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
+pub const SIZE_UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
 fn size_pretty(size: &Value) -> Result<Value> {
     let mut bytes = match size {

@@ -24,7 +24,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-pub(crate) const LOWER: Entry = overloaded("Lower", &[overload(85, "lower", &[TEXT], TEXT)], |call, arguments| {
+pub const LOWER: Entry = overloaded("Lower", &[overload(85, "lower", &[TEXT], TEXT)], |call, arguments| {
     Ok(Value::text(case_rules(call.types, call.result).lower(text(arguments, 0)?)))
 })
 .vectorized(|call| kernel::change_case(call, <[u8]>::to_ascii_lowercase));

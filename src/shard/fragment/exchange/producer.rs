@@ -4,6 +4,7 @@ use super::{interrupted, outbox::Outbox};
 use crate::{
     base::{
         batch::{Batch, Column, ColumnData},
+        boxed::boxed,
         ids::{NodeId, Seat, ShardId},
     },
     error::{Error, Result},
@@ -138,7 +139,7 @@ impl Producer {
             if is_on_demand {
                 self.sender.outbox.wait_for_demand().await;
             }
-            let Some(batch) = Box::pin(input.next()).await? else { break };
+            let Some(batch) = boxed(input.next()).await? else { break };
             self.sender.send(batch).await?;
             self.sender.fragments.env().yield_if_needed().await;
         }

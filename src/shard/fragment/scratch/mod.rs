@@ -30,6 +30,7 @@ pub use row_store::{RowStore, SpillLimits};
 use super::scans::Scans;
 use crate::{
     base::{
+        boxed::boxed,
         hash::{self, HashMap},
         sqlstate::SqlState,
     },
@@ -172,7 +173,7 @@ impl ScratchFile {
                 }
                 Work::WriteWorkTable(source, bytes) => {
                     let new = || SharedWriter::new(&self.scratch, self.bytes_max);
-                    Box::pin(self.work_tables.entry(source).or_insert_with(new).push_encoded(&bytes)).await?;
+                    boxed(self.work_tables.entry(source).or_insert_with(new).push_encoded(&bytes)).await?;
                 }
                 Work::Read(block) => {
                     let bytes = self.read(block).await?;
@@ -186,7 +187,7 @@ impl ScratchFile {
     }
 
     /// The spilled rows of the work table of a source whose next run begins.
-    pub(crate) fn take_work_table(&mut self, source: usize) -> Option<SpilledRows> {
+    pub fn take_work_table(&mut self, source: usize) -> Option<SpilledRows> {
         self.work_tables.remove(&source)?.finish()
     }
 

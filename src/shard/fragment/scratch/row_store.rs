@@ -9,6 +9,7 @@ use super::{Scratch, ScratchFile, shared::SharedFile};
 use crate::{
     base::{
         batch::{Batch, Column, ColumnData, value_bytes},
+        boxed::boxed,
         limits::BATCH_ROWS,
         value::Value,
     },
@@ -115,7 +116,7 @@ impl RowStore {
             None => self.begin_block(batch),
         }
         self.count(rows, bytes);
-        if self.is_full() { Box::pin(self.spill()).await } else { self.held.grow(0) }
+        if self.is_full() { boxed(self.spill()).await } else { self.held.grow(0) }
     }
 
     /// Adds a row to a store whose only column has values of any type, such as records.
@@ -126,7 +127,7 @@ impl RowStore {
         }
         self.open_batch(1).ok_or_else(lost)?.push_row([value]);
         self.count(1, bytes);
-        if self.is_full() { Box::pin(self.spill()).await } else { self.held.grow(0) }
+        if self.is_full() { boxed(self.spill()).await } else { self.held.grow(0) }
     }
 
     /// Up to `rows_max` rows from number `position` on, and fewer where a block ends. `None` after the last row.
@@ -141,7 +142,7 @@ impl RowStore {
         let cached = match self.cached.take().filter(|cached| cached.0 == id) {
             Some(cached) => cached,
             None => {
-                let batch = Box::pin(self.load(place)).await?;
+                let batch = boxed(self.load(place)).await?;
                 if count == batch.rows {
                     return Ok(Some(batch));
                 }
@@ -157,7 +158,7 @@ impl RowStore {
         let Some(block) = self.blocks.front_mut() else { return Ok(None) };
         let batch = match block.batch.take() {
             Some(batch) => batch,
-            None => Box::pin(self.load(0)).await?,
+            None => boxed(self.load(0)).await?,
         };
         self.free(0);
         self.blocks.pop_front();

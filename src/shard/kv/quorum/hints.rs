@@ -93,7 +93,7 @@ pub async fn hint_counts(kv: &Kv) -> Vec<HintCount> {
 }
 
 /// Shows the records of all hints in the first core's tree of a stopped node.
-pub(crate) async fn read_stored_hints(tree: &Lsm, mut visit: impl FnMut(Entry) -> Result<()>) -> Result<()> {
+pub async fn read_stored_hints(tree: &Lsm, mut visit: impl FnMut(Entry) -> Result<()>) -> Result<()> {
     let prefix = index_prefix(HINTS);
     let end = key::prefix_end(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
     let mut rows = tree.cursor(View::at(Timestamp::MAX), (Bound::Included(prefix), end), Direction::Forward);

@@ -14,13 +14,14 @@ mod read;
 mod salting;
 mod write;
 
-pub(crate) use hints::read_stored_hints;
+pub use hints::read_stored_hints;
 pub use hints::{HintCount, HintStore, SaveLate, hint_counts};
 pub use write::{Receipt, WriteOptions, partly_written};
 
 use super::Kv;
 use crate::{
     base::{
+        boxed::boxed,
         ids::{NodeId, Seat, ShardId, TabletId},
         modes::Quorum,
         session::SessionToken,
@@ -79,7 +80,7 @@ impl<'a> Quorums<'a> {
     async fn known_replicas(self, tablet: TabletId) -> Result<Vec<Seat>> {
         let mut replicas = self.router().replicas_of(tablet);
         if replicas.is_empty() {
-            Box::pin(self.router().await_replicas(tablet)).await;
+            boxed(self.router().await_replicas(tablet)).await;
             replicas = self.router().replicas_of(tablet);
         }
         if replicas.is_empty() {

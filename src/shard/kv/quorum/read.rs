@@ -3,6 +3,7 @@
 use super::Quorums;
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{NodeId, Seat, ShardId, TabletId},
         join::{join_all, try_join_all},
@@ -50,7 +51,7 @@ impl Quorums<'_> {
                 return Ok(record);
             }
         }
-        Ok(Box::pin(self.read(&[key.to_vec()])).await?.pop().flatten())
+        Ok(boxed(self.read(&[key.to_vec()])).await?.pop().flatten())
     }
 
     /// The merged records of user keys of any tablets, in order. Some may be tombstones.
@@ -59,7 +60,7 @@ impl Quorums<'_> {
         let mut records = self.read_rows(keys).await?;
         if let Some(salted) = salted {
             for (key, record) in keys.iter().zip(&mut records) {
-                Box::pin(self.merge_buckets(&salted, key, record)).await?;
+                boxed(self.merge_buckets(&salted, key, record)).await?;
             }
         }
         Ok(records)
@@ -68,7 +69,7 @@ impl Quorums<'_> {
     /// The same without regard to salting.
     pub(super) async fn read_rows(self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>> {
         if self.lacks_session_catalog() {
-            Box::pin(self.fetch_session_catalog()).await?;
+            boxed(self.fetch_session_catalog()).await?;
         }
         let (keyspace, mut by_tablet) = (self.keyspace()?, BTreeMap::<TabletId, Vec<usize>>::new());
         for (place, key) in keys.iter().enumerate() {
@@ -134,12 +135,12 @@ impl Quorums<'_> {
     /// The nearest replica, and what it needs before a scan. Substitutes count towards R, but their hints are not scanned.
     async fn scan_freshness(self, tablet: TabletId) -> Result<(Seat, Freshness)> {
         if self.lacks_session_catalog() {
-            Box::pin(self.fetch_session_catalog()).await?;
+            boxed(self.fetch_session_catalog()).await?;
             // The caller has chosen its tablets by the older catalog.
             return Err(stale_snapshot().with_stale_catalog());
         }
         if let Some(salted) = self.salted_keys() {
-            Box::pin(self.merge_back(&salted, tablet)).await.map_err(not_done)?;
+            boxed(self.merge_back(&salted, tablet)).await.map_err(not_done)?;
         }
         let replicas = self.known_replicas(tablet).await?;
         let needed = self.read_quorum(replicas.len());
@@ -196,12 +197,12 @@ impl Quorums<'_> {
         let mut merged = vec![Bytes::new(); keys.len()];
         answers.iter().try_for_each(|answer| merge_into(&mut merged, &answer.records))?;
         if answers.iter().any(|answer| answer.records != merged) {
-            Box::pin(self.repair(tablet, keys, &merged, &answers)).await;
+            boxed(self.repair(tablet, keys, &merged, &answers)).await;
         }
         let mut answered = answers.len();
         if answered < needed {
             let substitutes = self.substitutes(tablet, &replicas);
-            answered += Box::pin(self.ask_substitutes(substitutes, needed - answered, keys, &mut merged)).await?;
+            answered += boxed(self.ask_substitutes(substitutes, needed - answered, keys, &mut merged)).await?;
         }
         // Substitutes have only recent writes. So they cannot tell that a key is absent, nor that the session has seen nothing newer.
         let is_complete = !answers.is_empty() || !merged.iter().any(Bytes::is_empty);

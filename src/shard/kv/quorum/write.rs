@@ -3,6 +3,7 @@
 use super::Quorums;
 use crate::{
     base::{
+        boxed::boxed,
         ids::{NodeId, Seat, TabletId},
         join::join_all,
         limits::TRANSACTION_BUFFER_BYTES_MAX,
@@ -73,12 +74,12 @@ impl Quorums<'_> {
     /// The same with all options.
     pub async fn write_with(self, mutations: Vec<Mutation>, options: WriteOptions) -> Result<Vec<Receipt>> {
         match self.salted_keys() {
-            Some(salted) => Box::pin(self.write_salted(&salted, mutations, options)).await,
+            Some(salted) => boxed(self.write_salted(&salted, mutations, options)).await,
             None if mutations.len() == 1 => {
                 let tablet = self.tablet_of(&*self.keyspace()?, &mutations[0].key)?;
                 self.write_operation(tablet, &mutations, options).await
             }
-            None => Box::pin(self.write_rows(mutations, options)).await,
+            None => boxed(self.write_rows(mutations, options)).await,
         }
     }
 
@@ -93,7 +94,7 @@ impl Quorums<'_> {
                 return Err(error);
             }
             // The caller cannot repeat what is partly done. Rows of a partition that has moved meanwhile are routed anew here.
-            Box::pin(retry.after(self.kv, error)).await.map_err(partly_written)?;
+            boxed(retry.after(self.kv, error)).await.map_err(partly_written)?;
             if self.router().catalog().table(self.table.id).is_none_or(|table| table.version != self.table.version) {
                 let changed = Error::new(SqlState::SERIALIZATION_FAILURE, "the table was changed during the write");
                 return Err(partly_written(changed));
@@ -210,7 +211,7 @@ impl Quorums<'_> {
             self.check_tablet(tablet)?;
         }
         if replicas.len() > 1 && mutations.iter().any(|mutation| mutation.change.removes_what_origin_has()) {
-            Box::pin(self.catch_up_origin(tablet, &replicas)).await?;
+            boxed(self.catch_up_origin(tablet, &replicas)).await?;
         }
         // Only a table that is sloppy itself keeps its tombstones long enough for a write that no replica knows of.
         let may_lack_origin =
@@ -236,7 +237,7 @@ impl Quorums<'_> {
             self.router().call(tablet, calls::Mutate { request: Proto(request) }).await.map_err(interrupted)?.0
         };
         let (hinted, refusal) = match &reply.operation {
-            Some(operation) => Box::pin(self.leave_hints(tablet, operation, &reply.down, substitutes)).await,
+            Some(operation) => boxed(self.leave_hints(tablet, operation, &reply.down, substitutes)).await,
             None => (0, None),
         };
         let acks = reply.acks as usize + hinted;

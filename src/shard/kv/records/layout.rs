@@ -238,7 +238,7 @@ pub fn decode_record(row: &[u8]) -> Result<Option<(&[u8], &[u8])>> {
 }
 
 /// The tablet of each bucket; `None` where several share it.
-pub(crate) fn bucket_tablets(keyspace: &Keyspace) -> Vec<Option<TabletId>> {
+pub fn bucket_tablets(keyspace: &Keyspace) -> Vec<Option<TabletId>> {
     let only_tablet = |bucket| {
         let positions = positions_of(keyspace, PartitionId(bucket));
         let tablet = keyspace.tablet_at(positions.bounds().first()?);

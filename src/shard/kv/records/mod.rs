@@ -9,20 +9,21 @@
 //! - Every access is checked against the tablet's ownership row, because the catalog that routed it may be outdated.
 //! - A table with an index or a further column is only read. Writing it takes SQL (`coordinator/key_value`).
 
-pub(crate) mod batch;
-pub(crate) mod found;
+pub mod batch;
+pub mod found;
 mod layout;
 mod multi;
-pub(crate) mod ordered;
+pub mod ordered;
 mod read;
 mod scan;
 mod write;
 
-pub(crate) use layout::bucket_tablets;
+pub use layout::bucket_tablets;
 pub use layout::{KeyBuffer, RecordLayout};
-pub(crate) use read::{copy_value, get_at_once};
+pub use read::copy_value;
+pub use read::get_at_once;
 pub use read::{get, get_here, get_many};
-pub(crate) use scan::open_scan;
+pub use scan::open_scan;
 pub use scan::{first_here, scan_here};
 pub use write::{
     Change, Scope, check_value, replace_range_here, try_write, writable_layout, write_here, write_unsynced_here,
@@ -30,7 +31,7 @@ pub use write::{
 
 use super::Kv;
 use crate::{
-    base::{ids::TabletId, sqlstate::SqlState},
+    base::{boxed::boxed, ids::TabletId, sqlstate::SqlState},
     catalog::Catalog,
     error::{Error, Result},
     tablet::Tablet,
@@ -80,7 +81,7 @@ pub async fn current_layout(kv: &Kv) -> Result<Rc<RecordLayout>> {
     if let Ok(layout) = layout(kv) {
         return Ok(layout);
     }
-    Box::pin(kv.control().try_refresh_catalog()).await;
+    boxed(kv.control().try_refresh_catalog()).await;
     layout(kv)
 }
 
@@ -113,7 +114,7 @@ impl Retry {
         self.pause = (2 * self.pause).clamp(FIRST_PAUSE, PAUSE_MAX);
         // Of varying length, so that two calls that have collided do not do so again.
         env.sleep(self.pause / 100 * (50 + (env.random_u64() % 100) as u32)).await;
-        Box::pin(kv.control().try_refresh_catalog()).await;
+        boxed(kv.control().try_refresh_catalog()).await;
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, PartitionId},
         key::{PREFIX_BYTES, successor},
         position::Intervals,
@@ -46,7 +47,7 @@ pub async fn first(kv: &Kv, layout: &RecordLayout, from: &[u8], limit: usize) ->
     }
     if let Some(rest) = rest.filter(|_| found.room() > 0) {
         let start = rest.start[PREFIX_BYTES..].to_vec();
-        Box::pin(read_anywhere(kv, layout, start, snapshot.timestamp(), &mut found)).await?;
+        boxed(read_anywhere(kv, layout, start, snapshot.timestamp(), &mut found)).await?;
     }
     Ok(found)
 }

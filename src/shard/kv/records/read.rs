@@ -2,7 +2,7 @@
 
 use super::{KeyBuffer, RecordLayout, Retry, count_op, current_layout, layout, layout::decode_record, led_here};
 use crate::{
-    base::{join::try_join_all, time::Timestamp},
+    base::{boxed::boxed, join::try_join_all, time::Timestamp},
     error::Result,
     kv::{
         Kv,
@@ -17,17 +17,17 @@ use crate::{
 pub async fn get(kv: &Kv, key: &[u8]) -> Result<Option<Vec<u8>>> {
     match get_at_once(kv, key) {
         Some(value) => Ok(value),
-        None => Box::pin(get_waiting(kv, key, false, &mut Some(<[u8]>::to_vec))).await,
+        None => boxed(get_waiting(kv, key, false, &mut Some(<[u8]>::to_vec))).await,
     }
 }
 
 /// The same if this core can tell without waiting. After an error it cannot: unless that comes from the routing, it comes again.
-pub(crate) fn get_at_once(kv: &Kv, key: &[u8]) -> Option<Option<Vec<u8>>> {
+pub fn get_at_once(kv: &Kv, key: &[u8]) -> Option<Option<Vec<u8>>> {
     try_get_here(kv, key, &mut Some(<[u8]>::to_vec)).ok().flatten()
 }
 
 /// The value in a stored row.
-pub(crate) fn copy_value(row: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
+pub fn copy_value(row: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
     row.map_or(Ok(None), |row| read_value(row, &mut Some(<[u8]>::to_vec)))
 }
 
@@ -84,7 +84,7 @@ pub async fn get_here<R>(kv: &Kv, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> 
     match try_get_here(kv, key, &mut read)? {
         Some(value) => Ok(value),
         // Boxed, so that the future of the common case stays small.
-        None => Box::pin(get_waiting(kv, key, true, &mut read)).await,
+        None => boxed(get_waiting(kv, key, true, &mut read)).await,
     }
 }
 
@@ -123,7 +123,7 @@ async fn get_waiting<R>(
         let snapshot = kv.router().tablets().own().begin_snapshot();
         let found = match here.filter(|tablet| !tablet.is_replicated()) {
             _ if layout.is_multi() => {
-                let row = Box::pin(super::multi::get(kv, &layout, stored, is_here_only)).await;
+                let row = boxed(super::multi::get(kv, &layout, stored, is_here_only)).await;
                 row.and_then(|row| row.map_or(Ok(None), |row| read_value(&row, read)))
             }
             Some(tablet) => get_in_place(&tablet, stored, snapshot.timestamp(), read).await,

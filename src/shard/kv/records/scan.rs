@@ -5,6 +5,7 @@
 use super::{RecordLayout, Retry, layout, layout::decode_record, led_elsewhere, led_here, read::view_of};
 use crate::{
     base::{
+        boxed::boxed,
         ids::{KeyspaceId, PartitionId, TabletId},
         key::successor,
         position::Intervals,
@@ -42,7 +43,7 @@ pub async fn scan_here(
             visit(key, value)
         };
         match try_scan(kv, &layout, bucket, from, visit).await {
-            Err(error) if !has_visited => Box::pin(retry.after(kv, error)).await?,
+            Err(error) if !has_visited => boxed(retry.after(kv, error)).await?,
             scanned => return scanned,
         }
     }
@@ -57,7 +58,7 @@ async fn try_scan(
 ) -> Result<()> {
     let range = layout.range(bucket, from, None);
     let Some(tablet) = layout.tablet_of_bucket(bucket).filter(|_| !layout.is_multi()) else {
-        return Box::pin(scan_parts(kv, layout, bucket, range, visit)).await;
+        return boxed(scan_parts(kv, layout, bucket, range, visit)).await;
     };
     let tablet = led_here(kv, tablet, "partition")?;
     kv.control().catch_up().await?;
@@ -92,7 +93,7 @@ pub async fn first_here(kv: &Kv, from: &[u8], limit: usize, at: Timestamp) -> Re
 }
 
 /// Begins a scan, once it is certain that the tablet is led here and owned the positions at the snapshot.
-pub(crate) async fn open_scan(
+pub async fn open_scan(
     tablet: &Tablet,
     (view, keyspace): (ReadView, KeyspaceId),
     range: Range<Vec<u8>>,

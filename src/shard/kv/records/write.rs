@@ -5,6 +5,7 @@
 use super::{KeyBuffer, RETRY_TIME_MAX, RecordLayout, Retry, layout, led_here};
 use crate::{
     base::{
+        boxed::boxed,
         ids::{PartitionId, TabletId},
         limits::{RECORD_KEY_BYTES_MAX, TRANSACTION_BUFFER_BYTES_MAX},
         sqlstate::SqlState,
@@ -34,7 +35,7 @@ pub async fn write_here(kv: &Kv, changes: &[Change<'_>]) -> Result<()> {
     loop {
         match try_write(kv, &*writable_layout(kv)?, changes, Scope::ThisCore).await {
             Ok(()) => return Ok(()),
-            Err(error) => Box::pin(retry.after(kv, error)).await?,
+            Err(error) => boxed(retry.after(kv, error)).await?,
         }
     }
 }
@@ -43,14 +44,14 @@ pub async fn write_here(kv: &Kv, changes: &[Change<'_>]) -> Result<()> {
 pub async fn try_write(kv: &Kv, layout: &RecordLayout, changes: &[Change<'_>], scope: Scope) -> Result<()> {
     let mut by_tablet = encode(kv, layout, changes, scope)?;
     if layout.is_multi() {
-        return Box::pin(super::multi::write(kv, layout, by_tablet)).await;
+        return boxed(super::multi::write(kv, layout, by_tablet)).await;
     }
     if by_tablet.len() > 1 {
-        return Box::pin(commit_across(kv, layout, by_tablet)).await;
+        return boxed(commit_across(kv, layout, by_tablet)).await;
     }
     let Some((id, writes)) = by_tablet.pop() else { return Ok(()) };
     let Some(tablet) = kv.router().tablets().get(id) else {
-        return Box::pin(commit_elsewhere(kv, layout, id, writes)).await;
+        return boxed(commit_elsewhere(kv, layout, id, writes)).await;
     };
     let committed = tablet.transactions.commit_blind_rows(writes, &layout.tables()).await;
     committed.map_err(|failure| tablet.error(failure))
@@ -104,7 +105,7 @@ pub async fn write_unsynced_here(kv: &Kv, changes: impl Iterator<Item = Change<'
         Ok(false) | Err(_) => {}
     }
     let changes: Vec<Change<'_>> = changes.iter().map(|encoded| encoded.change).collect();
-    Box::pin(write_here(kv, &changes)).await
+    boxed(write_here(kv, &changes)).await
 }
 
 /// A change whose stored key and row lie in a shared buffer.

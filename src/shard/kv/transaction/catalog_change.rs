@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{TabletId, TransactionId},
         sqlstate::SqlState,
@@ -238,7 +239,7 @@ pub(super) async fn undo_to_savepoint(transaction: &mut Transaction) {
 async fn discard_change(transaction: &mut Transaction) {
     if let Some(copy) = transaction.catalog_change.take() {
         // Boxed: every statement that can fail would need room for a commit.
-        Box::pin(retire_ids(&transaction.kv, copy)).await;
+        boxed(retire_ids(&transaction.kv, copy)).await;
     }
     CatalogLocks(transaction).release_layout().await;
 }

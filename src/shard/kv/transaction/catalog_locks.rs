@@ -16,7 +16,7 @@ use super::{
     table_lock::{self, CATALOG, Fencing},
 };
 use crate::{
-    base::{features::Feature, lock_mode::LockMode, sqlstate::SqlState},
+    base::{boxed::boxed, features::Feature, lock_mode::LockMode, sqlstate::SqlState},
     catalog::{Footprint, IdSlot, system_tablet},
     error::{Effect, Error, Result},
     kv::Kv,
@@ -193,7 +193,7 @@ impl CatalogLocks<'_> {
     /// Releases the layout lock and the slot.
     pub(super) async fn release_layout(&mut self) {
         if let Some(holder) = self.0.layout_holder.take() {
-            Box::pin(holder.rollback()).await;
+            boxed(holder.rollback()).await;
         }
     }
 }

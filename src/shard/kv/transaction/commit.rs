@@ -12,6 +12,7 @@
 use super::{Transaction, all, by_core::Groups, second_phase, table_lock::unlock};
 use crate::{
     base::{
+        boxed::boxed,
         ids::{TabletId, TransactionId},
         join::join_all,
         sqlstate::SqlState,
@@ -40,7 +41,7 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp
     let (kv, id) = (&transaction.kv, transaction.id);
     let validates = transaction.reads.recorder.has_reads() && !transaction.participants.is_empty();
     if validates || !transaction.table_locks.is_empty() {
-        Box::pin(check_or_abort(transaction, validates)).await?;
+        boxed(check_or_abort(transaction, validates)).await?;
     }
     dismiss_bystanders(transaction);
     let committed = match transaction.participants.len() {
@@ -57,7 +58,7 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp
         _ => {
             let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
             let (prepared, is_decided) = match Groups::of(kv.router(), &participants) {
-                Some(groups) => Box::pin(groups.prepare(kv, id, &participants)).await,
+                Some(groups) => boxed(groups.prepare(kv, id, &participants)).await,
                 None => (prepare(kv, id, &participants).await, false),
             };
             if !is_decided {
@@ -68,7 +69,7 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp
     };
     // Those of LOCK TABLE, or of a schema change that did not come about.
     if !transaction.table_locks.is_empty() {
-        Box::pin(unlock(kv, id, &transaction.lock_tablets, None)).await;
+        boxed(unlock(kv, id, &transaction.lock_tablets, None)).await;
     }
     committed.inspect(|at| kv.router().note_commit(*at))
 }
@@ -179,7 +180,7 @@ fn decide_in_background(kv: &Kv, id: TransactionId, participants: Vec<TabletId>,
             if let Decision::Commit(at) = decision
                 && let Some(groups) = Groups::of(kv.router(), &participants)
             {
-                return Box::pin(groups.commit(&kv, id, &participants, at)).await;
+                return boxed(groups.commit(&kv, id, &participants, at)).await;
             }
             decide(&kv, id, &participants, decision, false).await;
         }

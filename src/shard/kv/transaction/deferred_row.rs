@@ -20,7 +20,7 @@ use super::{
     second_phase::leader,
 };
 use crate::{
-    base::{ids::TabletId, time::Timestamp, write::Write},
+    base::{boxed::boxed, ids::TabletId, time::Timestamp, write::Write},
     catalog::{Catalog, Engine, Table},
     error::{Effect, Result},
     rpc::calls,
@@ -149,11 +149,11 @@ pub(super) async fn commit(transaction: &mut Transaction) -> Result<Timestamp> {
     let is_plain = Groups::of(router, &participants).is_none();
     let row = transaction.deferred.get_mut().take_if(|row| is_plain && row.catalog == router.catalog_version());
     let Some(DeferredRow { write, table, tablet, holder, .. }) = row.map(|row| *row) else {
-        if let Err(error) = Box::pin(DeferredRow::send(transaction)).await {
-            Box::pin(transaction.abort()).await;
+        if let Err(error) = boxed(DeferredRow::send(transaction)).await {
+            boxed(transaction.abort()).await;
             return Err(error.with_effect(Effect::NotDone));
         }
-        return Box::pin(commit_writes(transaction)).await;
+        return boxed(commit_writes(transaction)).await;
     };
     let others = Vec::from_iter(participants.iter().copied().filter(|other| *other != tablet));
     let statement = transaction.statement;

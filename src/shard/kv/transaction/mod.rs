@@ -38,8 +38,8 @@ pub use after_lock::{AfterLock, FullScans, WatchedReads};
 pub use catalog_copy::{CatalogChange, concurrent_change};
 pub use catalog_locks::{CatalogAccess, CatalogLocks};
 pub(super) use commit::Forgettable;
-pub(crate) use commit::outcome_unknown;
-pub(crate) use deferred_row::DeferredRow;
+pub use commit::outcome_unknown;
+pub use deferred_row::DeferredRow;
 pub use inner_reads::InnerReads;
 pub use load::{InFlight, Loader};
 pub use ordered::is_conflict;
@@ -54,6 +54,7 @@ use self::{catalog_copy::CatalogCopy, table_lock::TableLocks};
 use super::{Kv, Registration};
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{TableId, TabletId, TransactionId},
         join::join_all,
@@ -131,7 +132,7 @@ pub struct Transaction {
     /// See [`Transaction::rely_on_names`].
     relies_on_names: bool,
     /// What its writes send as [`TableUses::planned_with`].
-    pub(crate) planned_with: u32,
+    pub planned_with: u32,
     deferred: RefCell<Option<Box<DeferredRow>>>,
 }
 
@@ -227,7 +228,7 @@ impl Transaction {
 
     /// Whether the row of its last statement is still at the coordinator (`deferred_row.rs`).
     #[inline]
-    pub(crate) fn has_deferred_row(&self) -> bool {
+    pub fn has_deferred_row(&self) -> bool {
         self.deferred.borrow().is_some()
     }
 
@@ -242,8 +243,8 @@ impl Transaction {
         }
         match self.catalog_change {
             // Boxed: every commit would have to have room for it.
-            Some(_) => Box::pin(catalog_change::commit(&mut self)).await,
-            None if self.has_deferred_row() => Box::pin(deferred_row::commit(&mut self)).await.map(drop),
+            Some(_) => boxed(catalog_change::commit(&mut self)).await,
+            None if self.has_deferred_row() => boxed(deferred_row::commit(&mut self)).await.map(drop),
             None => commit::commit_writes(&self).await.map(drop),
         }
     }
@@ -348,12 +349,12 @@ impl Transaction {
     }
 
     /// Whether it can go on after a failed statement.
-    pub(crate) fn has_savepoint(&self) -> bool {
+    pub fn has_savepoint(&self) -> bool {
         !self.savepoints.is_empty()
     }
 
     /// Ends the running statement, which has left something on this tablet at most. Undoing it then takes no call of the others.
-    pub(crate) fn note_only_call_failed(&mut self, tablet: Option<TabletId>) {
+    pub fn note_only_call_failed(&mut self, tablet: Option<TabletId>) {
         self.failed_call = Some((self.statement, tablet));
     }
 

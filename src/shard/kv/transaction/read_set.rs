@@ -68,7 +68,7 @@ impl ReadSet {
 
     /// Precedes a read whose plan lists keys of this size. Once such plans take too much memory, the snapshot stays and the whole
     /// storage counts as read.
-    pub(crate) fn note_lookup(&mut self, storage: StorageId, bytes: usize) {
+    pub fn note_lookup(&mut self, storage: StorageId, bytes: usize) {
         self.lookup_bytes = self.lookup_bytes.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
         if self.lookup_bytes > LOOKUP_BYTES_MAX {
             self.recorder.add_whole(storage);
@@ -159,7 +159,7 @@ impl ReadSet {
     }
 
     /// Forgets what was read since a mark; false if more was read before it than is remembered.
-    pub(crate) fn go_back(&mut self, mark: Mark) -> bool {
+    pub fn go_back(&mut self, mark: Mark) -> bool {
         (self.unknown, self.further_bytes) = (mark.unknown, mark.further_bytes as usize);
         self.undoable.retain(|(statement, ..)| *statement <= mark.statement);
         self.lookup_bytes = mark.lookup_bytes;

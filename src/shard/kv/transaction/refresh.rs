@@ -30,6 +30,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::TabletId,
         limits::{READS_REMEMBERED_MAX, REREAD_ROWS_MAX},
         time::Timestamp,
@@ -55,7 +56,7 @@ pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_e
     }
     let statements = mark.statement + 1..=transaction.statement;
     transaction.earlier_attempts = Some(statements.clone()).filter(|attempts| !attempts.is_empty());
-    Box::pin(catch_up_with_writes(transaction, without_epoch)).await?;
+    boxed(catch_up_with_writes(transaction, without_epoch)).await?;
     transaction.undo_statements(statements, true).await?;
     move_to_now(transaction).await
 }
@@ -147,7 +148,7 @@ pub(super) async fn compare(
     let is_same = all(chunks.map(validate).collect()).await?.into_iter().all(|unchanged| unchanged);
     let is_same = is_same
         && (in_full.is_empty()
-            || Box::pin(are_unchanged(transaction, Recorded::of(in_full), Extent::AllRows, from, to)).await?);
+            || boxed(are_unchanged(transaction, Recorded::of(in_full), Extent::AllRows, from, to)).await?);
     Ok(is_same.then_some(moved))
 }
 

@@ -7,6 +7,7 @@
 use super::all;
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, Seat, TabletId},
         join::join_all,
         key::{self, PREFIX_BYTES, successor},
@@ -120,7 +121,7 @@ impl Scan<'_> {
             Some(partition_key) => vec![self.cursor_at(partition_key, start)],
             None if is_ordered || self.quorums.is_some() || self.followers.is_some() => self.cursors(tablets, start),
             None => {
-                let left = Box::pin(self.read_by_core((start, end), limit, &mut smallest)).await;
+                let left = boxed(self.read_by_core((start, end), limit, &mut smallest)).await;
                 self.cursors(tablets.filter(|(tablet, _)| left.contains(tablet)), start)
             }
         };
@@ -203,11 +204,11 @@ impl Scan<'_> {
     async fn read_page(&self, cursor: &Cursor, limit: u32) -> Result<(Vec<Version>, bool)> {
         let (start, end) = (cursor.start.clone(), cursor.end.clone());
         if let Some(quorums) = self.quorums {
-            return Box::pin(quorums.scan_page(cursor.tablet, start..end, limit)).await;
+            return boxed(quorums.scan_page(cursor.tablet, start..end, limit)).await;
         }
         let owned = Span { keyspace: self.keyspace.id, positions: self.keyspace.owned_by(cursor.tablet) };
         let (replica, view) = match self.followers {
-            Some(followers) => Box::pin(followers.route(cursor.tablet, self.view)).await?,
+            Some(followers) => boxed(followers.route(cursor.tablet, self.view)).await?,
             None => (cursor.tablet, self.view),
         };
         let page = self.router.call(replica, ScanVersions { view, start, end, limit, owned }).await?;

@@ -13,6 +13,7 @@
 use super::{Transaction, all};
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{KeyspaceId, StorageId, TableId, TabletId},
         sqlstate::SqlState,
@@ -133,7 +134,7 @@ pub(super) async fn validate(transaction: &Transaction) -> Result<()> {
     if !transaction.reads.recorder.has_reads() {
         return Ok(());
     }
-    Box::pin(try_validate(transaction)).await.map_err(|error| error.with_effect(Effect::NotDone))
+    boxed(try_validate(transaction)).await.map_err(|error| error.with_effect(Effect::NotDone))
 }
 
 async fn try_validate(transaction: &Transaction) -> Result<()> {

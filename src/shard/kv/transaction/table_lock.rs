@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{TableId, TabletId, TransactionId},
     },
@@ -114,7 +115,7 @@ pub(super) async fn check_still_held(transaction: &Transaction, before: &Catalog
 /// Releases the table locks of a transaction, that of one table or all.
 pub(super) async fn unlock(kv: &Kv, transaction: TransactionId, tablets: &BTreeSet<TabletId>, only: Option<TableId>) {
     let tablets = Vec::from_iter(tablets.iter().copied());
-    if let Err(error) = Box::pin(fence_calls::release(kv.router(), transaction, &tablets, only)).await {
+    if let Err(error) = boxed(fence_calls::release(kv.router(), transaction, &tablets, only)).await {
         log_undelivered(&error, format_args!("a lock of transaction {transaction} could not be released"));
     }
 }

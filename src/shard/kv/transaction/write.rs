@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::TabletId,
         join::join_all,
         sqlstate::SqlState,
@@ -79,12 +80,12 @@ impl WriteBatch {
     }
 
     /// The tablet that owns the key of a write.
-    pub(crate) fn tablet_of(&self, write: &Write) -> Result<TabletId> {
+    pub fn tablet_of(&self, write: &Write) -> Result<TabletId> {
         route(&self.catalog, &write.key)
     }
 
     /// Adds a write whose tablet is known. Returns whether the writes for that one should be sent now.
-    pub(crate) fn push_to(&mut self, tablet: TabletId, write: Write) -> bool {
+    pub fn push_to(&mut self, tablet: TabletId, write: Write) -> bool {
         let pending = self.pending.entry(tablet).or_default();
         pending.bytes += write.key.len() + write.value().map_or(0, <[u8]>::len);
         pending.writes.push(write);
@@ -96,7 +97,7 @@ impl WriteBatch {
     }
 
     /// Adds writes that are sent together, however many a tablet gets.
-    pub(crate) fn push_all(&mut self, writes: impl IntoIterator<Item = Write>) -> Result<()> {
+    pub fn push_all(&mut self, writes: impl IntoIterator<Item = Write>) -> Result<()> {
         writes.into_iter().try_for_each(|write| self.push(write).map(drop))
     }
 
@@ -225,7 +226,7 @@ impl Transaction {
         if !self.may_commit_in_one_hop() {
             return Ok(None);
         }
-        let Some(tablet) = batch.only_tablet() else { return Box::pin(self.commit_in_one_round(batch)).await };
+        let Some(tablet) = batch.only_tablet() else { return boxed(self.commit_in_one_round(batch)).await };
         let writes = batch.pending.remove(&tablet).unwrap_or_default().writes;
         let tables = self.written_tables(batch.tables.clone());
         let call = calls::CommitOne { snapshot: self.view().snapshot, writes, tables };
@@ -285,7 +286,7 @@ impl Transaction {
 
     /// Sends a small batch to all its tablets at once, without waiting for locks, which cannot deadlock. Only if a lock is taken does
     /// it start over and wait for one tablet after the other.
-    pub(crate) async fn send_last(&mut self, batch: &mut WriteBatch, lock_timeout: Option<Duration>) -> Result<()> {
+    pub async fn send_last(&mut self, batch: &mut WriteBatch, lock_timeout: Option<Duration>) -> Result<()> {
         if batch.is_small_and_spread() {
             let copy = batch.pending.clone();
             self.begin_statement();

@@ -31,13 +31,13 @@ impl StatementReport {
 mod tests {
     #[test]
     fn the_generated_code_is_current() {
-        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        let root = crate::base::golden::repository();
         let described = protox::compile([root.join("proto/activity.proto")], [root.join("proto")]).unwrap();
         let out = tempfile::tempdir().unwrap();
         prost_build::Config::new().out_dir(out.path()).bytes(["."]).compile_fds(described).unwrap();
         let code = std::fs::read_to_string(out.path().join("distdb.activity.rs")).unwrap();
         let code = format!("//! Generated from `proto/activity.proto`. Do not edit; see `mod.rs`.\n\n{code}");
-        let path = root.join("src/rpc/activity/generated.rs");
+        let path = root.join("src/shard/rpc/activity/generated.rs");
         if std::env::var_os("DISTDB_REWRITE").is_some() {
             std::fs::write(&path, &code).unwrap();
         }

@@ -231,7 +231,7 @@ mod tests {
     use super::*;
     use crate::base::{
         generate::Generator,
-        numeric::decimal::tests::any_decimal,
+        generate::any_decimal,
         types::{DataType, TypeKind},
     };
 

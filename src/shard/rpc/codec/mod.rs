@@ -45,10 +45,8 @@ pub(crate) mod window;
 mod words;
 mod writer;
 
-#[cfg(test)]
-pub(crate) mod seeds;
-#[cfg(test)]
-pub(crate) mod testing;
+#[doc(hidden)]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 

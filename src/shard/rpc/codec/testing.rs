@@ -1,4 +1,4 @@
-//! Messages of every kind, for tests of the wire form and of what can be planned.
+//! Messages of every kind, for tests of the encodings. `distdb-sim` uses them too, so they are not behind `cfg(test)`.
 
 use super::*;
 use crate::{
@@ -22,14 +22,14 @@ use crate::{
     error::Error,
     replication::multi::proto as multi,
     rpc::{
-        Heartbeat, Modify, ModifyKind, Reread, Status, Stop,
+        Heartbeat, Modify, Reread, Status, Stop,
         calls::{self, CommitResult, ControlReply, CoreReply, Epoch, FragmentReply, Lookup, MultiReply, TabletReply},
         row_change::{ChangeRef, RowStep, RowWriter},
     },
     sql::{
         execute::{Measured, Measurements, Sent, spill::Usage},
-        expr::{Context, Expr, SessionFacts, SettingChange, registry::by_wire_name},
-        plan::{Body, Node, Scan, Statement},
+        expr::{Context, Expr, SessionFacts, SettingChange, function::Function, registry::by_wire_name},
+        plan::Node,
     },
     tablet::raft::{Ailing, Ailment},
     txn::{
@@ -40,13 +40,13 @@ use crate::{
 use std::{collections::BTreeMap, time::Duration};
 
 /// A message as it arrives.
-pub(super) fn through<T: Message>(message: &T, catalog: &Arc<Catalog>) -> Result<T> {
+pub fn through<T: Message>(message: &T, catalog: &Arc<Catalog>) -> Result<T> {
     let mut bytes = Vec::new();
     encode(message, Some(catalog), &mut bytes)?;
     decode(&bytes, Some(catalog))
 }
 
-pub(super) fn shown(value: &impl std::fmt::Debug) -> String {
+pub fn shown(value: &impl std::fmt::Debug) -> String {
     // Neither `Gather::reads_few` nor the number of an anonymous row's shape is sent.
     let text = format!("{value:?}").replace("reads_few: true", "reads_few: false");
     let mut parts = text.split("kind: Record, ");
@@ -57,7 +57,7 @@ pub(super) fn shown(value: &impl std::fmt::Debug) -> String {
     })
 }
 
-pub(super) fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentRequest {
+pub fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentRequest {
     let view = ReadView {
         snapshot: Timestamp(77),
         transaction: Some(TransactionId(5)),
@@ -78,73 +78,6 @@ pub(super) fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentReque
     }
 }
 
-/// Fails unless the plans of a statement arrive as they are sent, both where the tables are known and where they are not.
-pub(crate) fn travels(statement: &Statement, catalog: &Catalog) {
-    let (known, other) = (Arc::new(catalog.clone()), Arc::new(Catalog::bootstrap(2)));
-    for request in fragments(statement).into_iter().flat_map(sendable) {
-        for catalog in [&known, &other] {
-            let arrived = through(&request, catalog).unwrap();
-            assert_eq!(shown(&arrived.plan), shown(&request.plan));
-            assert_eq!(shown(&arrived.modify), shown(&request.modify));
-            assert_eq!((arrived.view, arrived.watched), (request.view, request.watched));
-        }
-    }
-}
-
-/// A request as it is, or the parts of its plan below the operators that only a coordinator runs.
-fn sendable(request: FragmentRequest) -> Vec<FragmentRequest> {
-    fn is_local(node: &Node) -> bool {
-        matches!(node, Node::Sequential { .. } | Node::Nested { .. } | Node::Incremental { .. })
-            || node.inputs().into_iter().any(is_local)
-    }
-    if !is_local(&request.plan) {
-        return vec![request];
-    }
-    request.plan.inputs().into_iter().flat_map(|input| sendable(fragment(Arc::new(input.clone()), None))).collect()
-}
-
-/// All plans and expressions of a statement, as fragments.
-pub(super) fn fragments(statement: &Statement) -> Vec<FragmentRequest> {
-    let computed = |expressions: &[Expr]| {
-        let input = Box::new(Node::Values { rows: vec![Vec::new()], types: Vec::new() });
-        Node::Project { input, expressions: expressions.to_vec() }
-    };
-    let modify = |table: &Arc<_>, kind, returning: &Option<Vec<Expr>>| Modify {
-        table: Arc::clone(table),
-        kind,
-        transaction: TransactionId(9),
-        statement: 4,
-        tables: vec![TableUse::new(TableId(1), 2)].into(),
-        patience: Some(Duration::from_millis(1500)),
-        may_move: true,
-        returning: returning.clone(),
-    };
-    let mut all = match &statement.body {
-        Body::Query(node) => vec![fragment(Arc::new(node.clone()), None)],
-        Body::PointRead(read) => {
-            let expressions = [&read.key[..], read.project.as_deref().unwrap_or_default()].concat();
-            vec![fragment(Arc::new(computed(&expressions)), None)]
-        }
-        Body::Insert(insert) => vec![
-            fragment(Arc::new(insert.input.clone()), None),
-            fragment(Arc::new(computed(insert.returning.as_deref().unwrap_or_default())), None),
-        ],
-        Body::Update(update) => {
-            let kind = ModifyKind::Update { assignments: update.assignments.clone() };
-            vec![fragment(update.input.input.clone(), Some(modify(&update.table, kind, &update.returning)))]
-        }
-        Body::Delete(delete) => {
-            let modify = modify(&delete.table, ModifyKind::Delete, &delete.returning);
-            vec![fragment(delete.input.input.clone(), Some(modify))]
-        }
-        Body::ChangeFound(change) => vec![fragment(Arc::new(change.input.clone()), None)],
-        Body::Explain(explain) => fragments(&explain.statement),
-        Body::Define(_) | Body::Utility(_) | Body::Write(_) => Vec::new(),
-    };
-    all.extend(statement.subplans.iter().map(|subplan| fragment(Arc::new(subplan.plan.clone()), None)));
-    all
-}
-
 pub(super) fn write(random: &mut Generator) -> Write {
     let key = random.bytes(40);
     let kind = match random.below(3) {
@@ -160,7 +93,7 @@ pub(super) fn list<T>(random: &mut Generator, one: impl Fn(&mut Generator) -> T)
 }
 
 /// A random batch of all types, and of columns with and without NULL.
-pub(super) fn batch(random: &mut Generator, rows: usize) -> Batch {
+pub fn batch(random: &mut Generator, rows: usize) -> Batch {
     let mut types = column_types();
     types.truncate(1 + random.below(types.len()));
     let columns = types.into_iter().map(|data_type| {
@@ -199,7 +132,7 @@ pub(super) fn facts(catalog: &Arc<Catalog>) -> SessionFacts {
     }
 }
 
-pub(super) fn context(catalog: &Arc<Catalog>) -> Arc<Context> {
+pub fn context(catalog: &Arc<Catalog>) -> Arc<Context> {
     let long: Arc<str> = "long ".repeat(100).into();
     Arc::new(Context {
         session: Arc::new(facts(catalog)),
@@ -217,7 +150,7 @@ pub(super) fn context(catalog: &Arc<Catalog>) -> Arc<Context> {
 }
 
 /// Calls a function of nothing.
-pub(super) fn calling(wire_name: &str) -> Arc<Node> {
+pub fn calling(wire_name: &str) -> Arc<Node> {
     let function = by_wire_name(wire_name).unwrap();
     let data_type = DataType::of(TypeKind::Text);
     let call = Expr::Call { function, arguments: Vec::new(), data_type };
@@ -225,7 +158,7 @@ pub(super) fn calling(wire_name: &str) -> Arc<Node> {
 }
 
 /// A request of every kind that can leave its node.
-pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
+pub fn requests(random: &mut Generator) -> Vec<Request> {
     let (transaction, snapshot) = (TransactionId(random.next()), Timestamp(random.next()));
     let schema = Some(crate::txn::SchemaVersion { catalog: 5, table: Some(TableUse::new(TableId(3), 2)) });
     let view =
@@ -466,7 +399,7 @@ pub(super) fn topology() -> Arc<Topology> {
     Arc::new(Topology::first(vec![member], [TabletId(70_000)], 3))
 }
 
-pub(super) fn responses(random: &mut Generator) -> Vec<Result<Response>> {
+pub fn responses(random: &mut Generator) -> Vec<Result<Response>> {
     let mut status = Status { shard: ShardId(3), catalog_version: 4, requests: 5, fragments: 6, ..Status::default() };
     status.transactions.provisional = 7;
     status.scratch.written_bytes = u64::MAX;
@@ -539,7 +472,7 @@ pub(super) fn error() -> Error {
         .with_cause(cause)
 }
 
-pub(super) fn summary() -> Summary {
+pub fn summary() -> Summary {
     let measured = Measured {
         rows: 5,
         busy_nanos: 6,
@@ -566,13 +499,14 @@ pub(super) fn summary() -> Summary {
 }
 
 /// A catalog with a table, and a scan of it.
+#[cfg(test)]
 pub(super) fn scan() -> (Catalog, Node) {
     let mut catalog = Catalog::bootstrap(2);
     let (id, schema, storage) = (TableId(catalog.next_oid()), crate::base::ids::SchemaId(2201), catalog.next_storage());
     let table = crate::catalog::Table::new(id, schema, "t", crate::catalog::SQL_KEYSPACE, storage);
     let table = crate::catalog::Table { version: 3, ..table };
     catalog.put_table(table.clone());
-    (catalog, Node::Scan(Scan::whole(Arc::new(table), Vec::new(), false)))
+    (catalog, Node::Scan(crate::sql::plan::Scan::whole(Arc::new(table), Vec::new(), false)))
 }
 
 pub(super) fn span() -> crate::txn::Span {
@@ -585,4 +519,14 @@ pub(super) fn ownership() -> Ownership {
     ownership.prepare(TabletId(1), span().keyspace, &Catalog::bootstrap(2), Timestamp::MIN);
     ownership.set_closed(Some(span()));
     ownership
+}
+
+pub fn decode_function(bytes: &[u8]) -> Result<Function> {
+    Function::read(&mut Reader::new(bytes, None))
+}
+
+pub fn encode_function(function: Function) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    function.write(&mut Writer::new(&mut bytes, None));
+    bytes
 }

@@ -1,4 +1,9 @@
-//! Shards on real threads with real files. What can go wrong between two disk operations is the simulator's (`testing`).
+//! Shards on real threads with real files. What can go wrong between two disk operations is the simulator's (`distdb-sim`).
+
+mod cores;
+
+pub(crate) use crate::sql::expr::system_catalog::EMPTY as SYSTEM_CATALOG;
+pub(crate) use cores::{alone, open_alone, open_cores, together, together_as};
 
 use super::*;
 use crate::{
@@ -8,15 +13,16 @@ use crate::{
         sqlstate::SqlState,
         write::{Write, WriteKind},
     },
-    env::{
-        Task,
-        glommio::{block_on, start_shard},
-    },
+    env::Task,
     rpc::{ToTablet, calls},
-    storage::{log, lsm},
+    storage::lsm,
     tablet::Call,
 };
-use std::path::PathBuf;
+
+/// The binder is in a crate that these tests do not depend on.
+pub(crate) fn bind_rules(_: &Catalog, table: &crate::catalog::Table) -> Result<Arc<dyn crate::catalog::RowRules>> {
+    panic!("the table {} has rules: test it in distdb-sim", table.name)
+}
 
 /// A user key in a storage that the tests use.
 pub(crate) fn user_key(name: &str) -> Vec<u8> {
@@ -29,115 +35,6 @@ pub(crate) fn put(name: &str, value: &str) -> Write {
 
 pub(crate) fn insert(name: &str, value: &str) -> Write {
     Write { key: user_key(name), kind: WriteKind::Insert(value.into()) }
-}
-
-/// A core among others: where it lies, what they share, and how they speak to each other.
-#[derive(Clone)]
-struct Node {
-    dir: PathBuf,
-    sequencer: Arc<Sequencer>,
-    count: u16,
-    encode_all: bool,
-}
-
-async fn open(env: &Env, id: u16, mailbox: Mailbox, node: &Node) -> Shard {
-    let dir = node.dir.join(format!("shard-{id}"));
-    let mut log = log::Options::new(dir.join("log"));
-    log.segment_bytes = 1 << 20;
-    let options = Options {
-        id: ShardId(id),
-        node_name: "test".into(),
-        zone: None,
-        mailbox,
-        sequencer: node.sequencer.clone(),
-        log,
-        lsm: lsm::Options::new(dir.join("lsm"), 8 << 20),
-        transactions: txn::Options {
-            buffer_bytes_max: 16 << 10,
-            load_bytes_min: 8 << 10,
-            load_bytes_max: 64 << 10,
-            in_doubt_after: std::time::Duration::from_millis(100),
-            ..txn::Options::default()
-        },
-        temporary_folder: dir.join("temporary"),
-        statements_bytes_max: 16 << 20,
-        replication: None,
-        catalog: Arc::new(Catalog::bootstrap(node.count)),
-        encode_all: node.encode_all,
-    };
-    Shard::open(env.clone(), options).await.unwrap()
-}
-
-/// The only shard of a node.
-pub(crate) async fn open_alone(env: &Env, dir: PathBuf) -> Shard {
-    let mailbox = connect(1).pop().unwrap();
-    let node = Node { dir, sequencer: Arc::new(Sequencer::new(1)), count: 1, encode_all: false };
-    open(env, 0, mailbox, &node).await
-}
-
-/// All shards of a node, on the caller's thread.
-pub(crate) async fn open_cores(env: &Env, dir: PathBuf, count: u16) -> Vec<Shard> {
-    let node = Node { dir, sequencer: Arc::new(Sequencer::new(count)), count, encode_all: false };
-    let opening = (0..).zip(connect(count)).map(|(id, mailbox)| Box::pin(open(env, id, mailbox, &node)));
-    crate::base::join::join_all(opening.collect()).await
-}
-
-/// Runs a test on the only shard of a node.
-pub(crate) fn alone<F: Future<Output = ()> + 'static>(dir: PathBuf, test: impl FnOnce(Shard) -> F + Send + 'static) {
-    block_on(move |env| async move {
-        let shard = open_alone(&env, dir).await;
-        test(shard.clone()).await;
-        shard.close().await.unwrap();
-    });
-}
-
-/// Runs a test on the first of several shards, each on a thread of its own: once where they hand each other values, and
-/// once, in another folder, where they send bytes.
-pub(crate) fn together<F: Future<Output = ()> + 'static>(
-    dir: PathBuf,
-    count: u16,
-    test: impl FnOnce(Shard) -> F + Clone + Send + 'static,
-) {
-    together_as(dir.join("values"), count, false, test.clone());
-    together_as(dir.join("bytes"), count, true, test);
-}
-
-/// One of the two.
-pub(crate) fn together_as<F: Future<Output = ()> + 'static>(
-    dir: PathBuf,
-    count: u16,
-    encode_all: bool,
-    test: impl FnOnce(Shard) -> F + Send + 'static,
-) {
-    let node = Node { dir, sequencer: Arc::new(Sequencer::new(count)), count, encode_all };
-    // The others stay open until the first drops its ends.
-    let (mut done, mut waits) = (Vec::new(), Vec::new());
-    for _ in 1..count {
-        let (sender, receiver) = crate::env::queue::bounded::<()>(1);
-        done.push(sender);
-        waits.push(receiver);
-    }
-    let (mut test, mut done) = (Some(test), Some(done));
-    let mut threads = Vec::new();
-    for (id, mailbox) in connect(count).into_iter().enumerate() {
-        let node = node.clone();
-        let (test, done) = if id == 0 { (test.take(), done.take()) } else { (None, None) };
-        let wait = if id == 0 { None } else { waits.pop() };
-        let body = move |env: Env| async move {
-            let shard = open(&env, id as u16, mailbox, &node).await;
-            if let Some(test) = test {
-                test(shard.clone()).await;
-                drop(done);
-            } else if let Some(mut wait) = wait {
-                wait.recv_many(&mut Vec::new()).await;
-            }
-            shard.close().await.unwrap();
-        };
-        threads.push(start_shard(None, "test-shard", body).unwrap());
-    }
-    for thread in threads {
-        thread.join().unwrap();
-    }
 }
 
 pub(crate) async fn get(shard: &Shard, target: u16, view: ReadView, name: &str) -> Option<String> {
@@ -429,36 +326,6 @@ fn a_range_of_keys_is_deleted_at_once() {
         assert_eq!(state(PartitionId(u16::MAX), b"", None).await, "22023");
         assert_eq!(state(partition, &[0; 20_000], None).await, "54000");
         assert_eq!(rows().await, [5, 7]);
-    });
-}
-
-#[test]
-fn a_bank_on_three_cores_keeps_its_books() {
-    use crate::testing::{bank, random::Random};
-    let dir = tempfile::tempdir().unwrap();
-    let options =
-        bank::Options { mix: bank::Mix::Anything, accounts: 12, clients: 8, transactions: 60, abandon: false };
-    together(dir.path().into(), 3, move |shard| async move {
-        bank::open_accounts(&shard, options).await.unwrap();
-        let ledger = bank::Ledger::default();
-        let clients: Vec<_> = (0..options.clients)
-            .map(|number| {
-                let client = bank::client(shard.clone(), options, Random::new(1, number), ledger.clone());
-                shard.env().spawn(crate::env::TaskClass::Query, client)
-            })
-            .collect();
-        for client in clients {
-            client.await.unwrap();
-        }
-        let violations = bank::check(&shard, options, &ledger).await.unwrap();
-        assert!(violations.is_empty(), "{violations:#?}");
-        let (acknowledged, refused, unknown) = ledger.borrow().counts();
-        assert!(acknowledged > 100 && refused > 10 && unknown == 0, "{:?}", ledger.borrow().counts());
-    });
-    together(dir.path().into(), 3, move |shard| async move {
-        let violations = bank::check(&shard, options, &bank::Ledger::default()).await.unwrap();
-        // Nobody was told anything in this life; but the books must balance.
-        assert!(violations.iter().all(|violation| violation.contains("never began")), "{violations:#?}");
     });
 }
 

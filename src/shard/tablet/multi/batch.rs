@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{IndexId, StorageId},
         key,
@@ -444,7 +445,7 @@ impl<'a> Batch<'a> {
                 continue;
             }
             // The sender sees the gap in the summary, and pushes the whole records.
-            if !operation.deltas.is_empty() && !Box::pin(self.rebuild(operation)).await? {
+            if !operation.deltas.is_empty() && !boxed(self.rebuild(operation)).await? {
                 continue;
             }
             // Stability has not waited for a hint whose origin was removed.

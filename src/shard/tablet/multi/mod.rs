@@ -52,7 +52,7 @@ pub use losers::{LoserReport, LostWrite};
 pub use repair::records_of;
 pub use rules::BindRules;
 pub use salvage::{Salvage, StoredReplica};
-pub(crate) use state::StoredState;
+pub use state::StoredState;
 
 use self::{
     calls::{MultiReply, MultiRequest},
@@ -64,6 +64,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, KeyspaceId, NodeId, Seat, TabletId},
         join::join_all,
         limits::CLOCK_OFFSET_MAX,
@@ -253,7 +254,7 @@ impl Multi {
             return Ok(open);
         }
         let tablet = Tablet { id, transactions, replication: self.storage.clone() };
-        let loaded = Box::pin(Replica::load(self.host.clone(), tablet, name)).await?;
+        let loaded = boxed(Replica::load(self.host.clone(), tablet, name)).await?;
         if self.is_closed.get() || Replica::name_in(&self.host, id)? != name {
             return Err(not_yet("the replica has stopped"));
         }
@@ -332,21 +333,19 @@ impl Multi {
                 Reply::PushOperations(Proto(push::receive(replica, call.request.0).await?))
             }
             Request::PushBatch(_) => return Err(Error::internal("a batch of pushes was sent to one replica")),
-            Request::ScanRecords(call) => {
-                Reply::ScanRecords(Proto(Box::pin(read::scan(replica, call.request.0)).await?))
-            }
+            Request::ScanRecords(call) => Reply::ScanRecords(Proto(boxed(read::scan(replica, call.request.0)).await?)),
             Request::CatchUp(call) => {
                 read::prepare(replica, Some(&call.request.0)).await?;
                 Reply::CatchUp(Proto(replica.position()))
             }
             Request::MergeRecords(call) => Reply::MergeRecords(Proto(push::merge(replica, call.request.0).await?)),
             Request::FetchUpdates(call) => {
-                Reply::FetchUpdates(Proto(Box::pin(pull::serve(replica, call.request.0)).await?))
+                Reply::FetchUpdates(Proto(boxed(pull::serve(replica, call.request.0)).await?))
             }
-            Request::SetFence(call) => Reply::SetFence(Box::pin(fence::set(replica, call.request.0)).await?),
-            Request::ReadChanges(call) => Reply::ReadChanges(Box::pin(read::changes(replica, call)).await?),
-            Request::Digest(call) => Reply::Digest(Proto(Box::pin(repair::digest(replica, call.request.0)).await?)),
-            Request::Repair(call) => Reply::Repair(Proto(Box::pin(repair::page(replica, call.request.0)).await?)),
+            Request::SetFence(call) => Reply::SetFence(boxed(fence::set(replica, call.request.0)).await?),
+            Request::ReadChanges(call) => Reply::ReadChanges(boxed(read::changes(replica, call)).await?),
+            Request::Digest(call) => Reply::Digest(Proto(boxed(repair::digest(replica, call.request.0)).await?)),
+            Request::Repair(call) => Reply::Repair(Proto(boxed(repair::page(replica, call.request.0)).await?)),
         })
     }
 

@@ -14,7 +14,7 @@ use super::{
     unavailable,
 };
 use crate::{
-    base::{ids::NodeId, limits::CLOCK_OFFSET_MAX, merge, time::Timestamp},
+    base::{boxed::boxed, ids::NodeId, limits::CLOCK_OFFSET_MAX, merge, time::Timestamp},
     cluster::proto::Proto,
     env::signal::Signal,
     error::Result,
@@ -103,7 +103,7 @@ pub(super) async fn latest_of_quorum(replica: &Rc<Replica>, request: &MutateRequ
     let mut latest = Timestamp::MIN;
     for peer in layout.peers.iter().filter(|peer| has_answered(peer)) {
         latest = latest.max(match peer.clock_reads.stamp.get() {
-            stamp if replica.is_ahead(stamp) => Box::pin(latest_of_keys(replica, peer, request)).await?,
+            stamp if replica.is_ahead(stamp) => boxed(latest_of_keys(replica, peer, request)).await?,
             stamp => stamp,
         });
     }

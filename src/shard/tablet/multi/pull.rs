@@ -13,7 +13,7 @@ use super::{
     writer::{Source, Work},
 };
 use crate::{
-    base::{hash, join::join_all},
+    base::{boxed::boxed, hash, join::join_all},
     cluster::proto::Proto,
     error::{Error, Result},
     replication::multi::{
@@ -254,11 +254,11 @@ impl Puller {
         }
         let needs_sync = std::mem::replace(&mut self.was_truncated, is_truncated) && is_truncated;
         if peer.is_ready() && (needs_sync || !replica.is_ready()) {
-            Box::pin(repair::sync(&replica, &peer)).await?;
+            boxed(repair::sync(&replica, &peer)).await?;
             (self.was_truncated, self.repaired_at) = (false, replica.env().wall_micros());
         } else if is_repair_due && peer.is_ready() {
             self.repaired_at = replica.env().wall_micros();
-            Box::pin(repair::check(&replica, &peer)).await?;
+            boxed(repair::check(&replica, &peer)).await?;
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{NodeId, StorageId},
         merge,
@@ -185,7 +186,7 @@ pub(super) async fn receive(replica: &Rc<Replica>, request: PushRequest) -> Resu
     }
     if wants_pull {
         // The summary tells the sender how far that has come.
-        let _ = Box::pin(pull::pull_all(replica, &peer)).await;
+        let _ = boxed(pull::pull_all(replica, &peer)).await;
     }
     Ok(replica.summary())
 }
@@ -210,7 +211,7 @@ pub(super) async fn merge(replica: &Rc<Replica>, request: MergeRequest) -> Resul
     let has_delete = || request.entries.iter().any(|it| merge::is_purgeable(&it.record, Timestamp::MAX));
     if request.is_salvaged && has_delete() {
         // The delete gets a new stamp if it wins here, so later writes must arrive first. A peer that is down must not block it.
-        let _ = Box::pin(pull::catch_up(replica, u32::MAX - 1, AppliedSet::default())).await;
+        let _ = boxed(pull::catch_up(replica, u32::MAX - 1, AppliedSet::default())).await;
     }
     replica.glimpsed.borrow_mut().union(&AppliedSet::up_to(&request.operations));
     let is_repair = !request.is_operation;

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, NodeId, StorageId, TableId},
         key, merge,
         session::SessionToken,
@@ -48,7 +49,7 @@ pub(super) async fn prepare(replica: &Rc<Replica>, freshness: Option<&Freshness>
         return Err(unavailable(message).with_hint("Try again when system.replicas no longer shows needs_sync."));
     }
     match freshness.and_then(|freshness| Some((freshness.others, pull::lacks(replica, freshness)?))) {
-        Some((others, session)) => Box::pin(pull::catch_up(replica, others, session)).await,
+        Some((others, session)) => boxed(pull::catch_up(replica, others, session)).await,
         None => Ok(()),
     }
 }
@@ -63,7 +64,7 @@ pub(super) async fn records(replica: &Rc<Replica>, request: ReadRequest) -> Resu
     // The read may have overtaken a delta. The whole record would then travel twice: in the reply, and back as a read repair.
     let barrier = Box::pin(replica.queue.submit(Work::Receive(Vec::new(), Source::Pull)));
     let _ = replica.env().timeout(WRITER_WAIT_MAX, barrier).await;
-    Box::pin(current_records(replica, &request)).await
+    boxed(current_records(replica, &request)).await
 }
 
 async fn current_records(replica: &Rc<Replica>, request: &ReadRequest) -> Result<ReadReply> {

@@ -71,7 +71,7 @@ pub(super) fn damaged() -> Error {
 }
 
 /// The state of a stopped replica, for `distdb recover`. That of another mode's replica is empty.
-pub(crate) struct StoredState(State);
+pub struct StoredState(State);
 
 impl StoredState {
     pub async fn read(lsm: &Lsm) -> Result<StoredState> {

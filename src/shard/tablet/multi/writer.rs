@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{IndexId, NodeId, StorageId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -273,7 +274,7 @@ async fn compute(batch: &mut Batch<'_>, work: &mut Work) -> Result<Outcome> {
             batch.state.fences.set(&batch.catalog, fence, *is_first).map(|()| Outcome::default())
         }
         Work::Sweep(sweep) => {
-            Box::pin(fence::sweep_page(batch, sweep)).await.map(|next| Outcome { next, ..Outcome::default() })
+            boxed(fence::sweep_page(batch, sweep)).await.map(|next| Outcome { next, ..Outcome::default() })
         }
         Work::ForgetLosers(rows) => {
             losers::forget(batch, rows);
@@ -284,9 +285,9 @@ async fn compute(batch: &mut Batch<'_>, work: &mut Work) -> Result<Outcome> {
             Ok(Outcome::default())
         }
         Work::BuildIndex(storage, id) => {
-            Box::pin(index::build_page(batch, *storage, *id)).await.map(|()| Outcome::default())
+            boxed(index::build_page(batch, *storage, *id)).await.map(|()| Outcome::default())
         }
-        Work::Collect => Box::pin(collect::page(batch)).await.map(|changed| Outcome { changed, ..Outcome::default() }),
+        Work::Collect => boxed(collect::page(batch)).await.map(|changed| Outcome { changed, ..Outcome::default() }),
     }
 }
 

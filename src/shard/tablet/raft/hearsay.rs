@@ -228,7 +228,7 @@ mod tests {
     fn a_preface_has_the_fields_of_the_proto_file() {
         let [fenced, epoch, clock] = [7, 8, 9].map(Timestamp);
         let preface = Preface { node: NodeId(3), clock, epoch, fenced, is_whole: true, is_paused: false };
-        let parcel = protobuf::testing::Declared::new("raft", "Parcel");
+        let parcel = crate::declared::Declared::new("raft", "Parcel");
         let (text, again) = parcel.read(&preface.sign_of_life(Encoding::Protobuf));
         assert_eq!(text, "preface=(node=3 is_whole=true clock=9 epoch=8 fenced=7)");
         assert_eq!(Preface::take(&mut Bytes::from(again)), Some(preface));

@@ -53,7 +53,7 @@ pub(super) use propose::Proposer;
 pub use reads::FollowerTerm;
 pub use rebuild::Rebuild;
 pub use record::{MARK, Record};
-pub(crate) use recover::Recovered;
+pub use recover::Recovered;
 pub use recover::read_needed;
 pub(super) use recover::write_needed;
 pub use replica::Replica;

@@ -154,7 +154,7 @@ mod tests {
             assert!(Part::decode(damaged.into()).is_err());
             assert_eq!(decode_missing(&encode_missing(encoding, &[1, u64::MAX])).unwrap(), [1, u64::MAX]);
         }
-        let declared = |name: &str, bytes: Bytes| protobuf::testing::Declared::new("raft", name).read(&bytes).0;
+        let declared = |name: &str, bytes: Bytes| crate::declared::Declared::new("raft", name).read(&bytes).0;
         let head = "tablet=70000 to_node=3 to_incarnation=9 handle=5 file=8 length=17 offset=10";
         let expected = format!("{head} checksum={} data=a piece", check(&part.bytes));
         assert_eq!(declared("SnapshotPart", part.encode(Encoding::Protobuf)), expected);

@@ -73,7 +73,7 @@ impl Recovered {
     }
 
     /// The Raft log of each replica and the name of its directory, for offline inspection.
-    pub(crate) fn into_logs(self) -> impl Iterator<Item = Result<(TabletId, String, Stored)>> {
+    pub fn into_logs(self) -> impl Iterator<Item = Result<(TabletId, String, Stored)>> {
         self.into_kept()
             .map(|(tablet, _, kept)| kept.map(|kept| (tablet, kept.slot.directory_name(tablet), kept.stored)))
     }

@@ -116,6 +116,8 @@ impl Cluster {
             },
             temporary_folder: PathBuf::from("/data/temporary"),
             statements_bytes_max: 16 << 20,
+            system_catalog: &shard::tests::SYSTEM_CATALOG,
+            bind_rules: shard::tests::bind_rules,
             replication: Some(Options {
                 node: id,
                 raft: Arc::new(raft::Options { log_bytes_max: self.log_bytes_max, ..raft::Options::default() }),

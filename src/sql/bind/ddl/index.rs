@@ -51,7 +51,7 @@ pub(super) fn create_index(binder: &mut Binder<'_>, tree: &CreateIndexTree) -> R
 }
 
 /// The index of an exclusion constraint.
-pub(crate) fn exclusion_index(table: &Arc<Table>, tree: &Exclusion, context: &BindContext<'_>) -> Result<CreateIndex> {
+pub fn exclusion_index(table: &Arc<Table>, tree: &Exclusion, context: &BindContext<'_>) -> Result<CreateIndex> {
     let source = SourceText::new("");
     let bound = index_of_table(&Binder::new(context, &source), table.clone(), &tree.index, Span::empty());
     let mut create = bound.map_err(Error::without_position)?;

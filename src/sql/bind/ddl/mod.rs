@@ -11,9 +11,9 @@ pub(super) mod edit;
 mod index;
 mod like;
 pub(super) mod modes;
-pub(crate) mod operator_class;
+pub mod operator_class;
 pub(super) mod placement;
 mod storage;
 pub(super) mod table;
 
-pub(crate) use index::exclusion_index;
+pub use index::exclusion_index;

@@ -258,7 +258,7 @@ pub(crate) fn no_primary_key(table: &str) -> Error {
 }
 
 /// The error for a unique constraint or index on a multi-leader table.
-pub(crate) fn no_unique() -> Error {
+pub fn no_unique() -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, "a multi-leader table cannot have a UNIQUE constraint or index")
         .with_detail("Replicas accept writes without asking each other, so two of them could accept the same value.")
         .with_hint("Make the columns the primary key, or use replication = 'raft'.")

@@ -23,12 +23,12 @@ use crate::{
 use std::sync::Arc;
 
 /// Larger plans take the general path. This bounds the recursion, and the work outside a fiber.
-pub(crate) const NODES_MAX: usize = 32;
+pub const NODES_MAX: usize = 32;
 /// What a row may gain from the defaults of added columns, if several are read.
 const MISSING_BYTES_MAX: usize = 512;
 
 /// The plan of a query that only reads Raft or leader-follower tables, with no subquery that is run apart.
-pub(crate) fn plain_query(statement: &Statement) -> Option<&Node> {
+pub fn plain_query(statement: &Statement) -> Option<&Node> {
     let Body::Query(node) = &statement.body else { return None };
     let calls_or_locks = |need: &Need| match need {
         Need::Table(_, privileges) | Need::ThroughView(_, _, privileges) => privileges.contains(Privileges::UPDATE),
@@ -83,7 +83,7 @@ pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadPr
 }
 
 /// The program of the recursive term that reads this slot, if it has no side effects and finds its rows by key or index.
-pub(crate) fn term(plan: &Node, slot: usize, catalog: &Catalog) -> Option<Term> {
+pub fn term(plan: &Node, slot: usize, catalog: &Catalog) -> Option<Term> {
     let mut compiler = Compiler { is_term: true, ..Compiler::new(catalog) };
     let (types, steps) = compiler.term(plan, slot)?;
     // Its rows are the next work table as they are.
@@ -479,7 +479,7 @@ pub(super) fn has_short_defaults(source: &Source) -> bool {
 }
 
 /// The positions of expressions that are all different columns.
-pub(crate) fn distinct_columns(expressions: &[Expr]) -> Option<Vec<usize>> {
+pub fn distinct_columns(expressions: &[Expr]) -> Option<Vec<usize>> {
     let positions: Vec<usize> = expressions.iter().map(position_of).collect::<Option<_>>()?;
     let mut sorted = positions.clone();
     sorted.sort_unstable();

@@ -22,7 +22,7 @@ const WRITTEN_VALUES_MAX: usize = 64;
 
 /// All keys of any of some alternatives.
 #[derive(Debug)]
-pub(crate) struct KeyList {
+pub struct KeyList {
     format: KeyFormat,
     /// Each has the choices for every column of the key, and stands for all their combinations.
     alternatives: Vec<Vec<Choices>>,

@@ -18,7 +18,7 @@ use crate::{
 
 /// Evaluates the steps that it was made of.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OneRow {
+pub struct OneRow {
     /// No expression needs a fiber.
     is_bounded: bool,
 }

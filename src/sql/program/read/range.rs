@@ -17,7 +17,7 @@ pub(super) type End = Option<(Input, bool)>;
 
 /// Entries that lie side by side in an index.
 #[derive(Debug)]
-pub(crate) struct RangeRead {
+pub struct RangeRead {
     pub(super) equal: Vec<(KeyColumn, Input)>,
     /// The start and the end of the next column, in the order of the keys. Further ones come from a comparison of rows.
     pub(super) ranges: Vec<(KeyColumn, [End; 2])>,
@@ -38,7 +38,7 @@ pub(crate) struct RangeRead {
 
 /// The tablets that have the entries.
 #[derive(Debug)]
-pub(crate) enum Route {
+pub enum Route {
     All,
     /// That of one partition key.
     One(PartitionKey),
@@ -48,11 +48,11 @@ pub(crate) enum Route {
 
 /// The columns of a partition key.
 #[derive(Debug)]
-pub(crate) struct PartitionKey(pub(super) Vec<(KeyColumn, Input)>);
+pub struct PartitionKey(pub(super) Vec<(KeyColumn, Input)>);
 
 /// Encoded key columns from `start` up to `end`, which is excluded.
 #[derive(Clone, Debug)]
-pub(crate) struct KeyBounds {
+pub struct KeyBounds {
     pub start: Vec<u8>,
     pub end: Option<Vec<u8>>,
 }

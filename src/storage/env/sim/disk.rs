@@ -164,7 +164,6 @@ impl Disk {
     }
 
     /// Copies a directory of another disk to this one, durably.
-    #[cfg(test)]
     pub fn copy_directory(&self, to: &Path, other: &Disk, from: &Path) {
         let (mut state, other) = (self.0.state.borrow_mut(), other.0.state.borrow());
         let moved =

@@ -9,7 +9,7 @@
 //! After each cleanup the task rests, so that cleanups take at most a tenth of the time.
 
 use super::{engine::Engine, head::head_of, memtable::Sample, resident::storage_range, sample::bytes_of_key};
-use crate::{env::signal::Signal, error::Result};
+use crate::{base::boxed::boxed, env::signal::Signal, error::Result};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -157,12 +157,12 @@ pub async fn run(engine: Rc<Engine>) {
                 && (engine.applied_bytes.get() - written) * 100 < engine.options.memtable_bytes
             {
                 examined_at = engine.applied_bytes.get();
-                due = Box::pin(deleted_in_memtable(&engine)).await;
+                due = boxed(deleted_in_memtable(&engine)).await;
             }
         }
         // Boxed: a core may have thousands of trees whose tasks only wait.
         if let Some(ranges) = due
-            && let Err(error) = Box::pin(clean(&engine, ranges)).await
+            && let Err(error) = boxed(clean(&engine, ranges)).await
         {
             tracing::debug!(%error, "dead entries stay for now");
             engine.env.sleep(PAUSE).await;

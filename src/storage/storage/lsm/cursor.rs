@@ -140,12 +140,12 @@ impl Cursor {
     }
 
     /// How many memtables were searched when it was opened. Runs count their own seeks.
-    pub(crate) fn memtables(&self) -> usize {
+    pub fn memtables(&self) -> usize {
         self.snapshot.memtables().filter(|memtable| !memtable.is_empty()).count()
     }
 
     /// Whether `try_next` may have passed a change that its view does not see. Any deleted range counts as one.
-    pub(crate) fn has_passed_newer(&self) -> bool {
+    pub fn has_passed_newer(&self) -> bool {
         self.has_passed_newer
     }
 
@@ -301,7 +301,7 @@ impl Cursor {
 
     /// Whether the entry that it stands on is the first of a [`Segment`].
     #[inline]
-    pub(crate) fn is_at_segment(&mut self) -> bool {
+    pub fn is_at_segment(&mut self) -> bool {
         let is_plain = self.direction == Direction::Forward && !self.ended && self.deleted.is_empty();
         let sees_all = sees_all(&self.view, &self.retention);
         match self.merge.first_and_next_key() {
@@ -312,14 +312,14 @@ impl Cursor {
 
     /// Passes that segment, if it is known without reading its blocks. The cursor's key is then at or after the segment's last
     /// one and before the next, and its value means nothing.
-    pub(crate) fn take_known_segment(&mut self) -> Result<Option<Segment>> {
+    pub fn take_known_segment(&mut self) -> Result<Option<Segment>> {
         let Some((Source::Run(run), others)) = self.merge.first_and_next_key() else { return Ok(None) };
         let segment = run.take_known_segment(others, sees_all(&self.view, &self.retention))?;
         Ok(segment.map(|segment| self.passed(segment)))
     }
 
     /// The same in any case. It may read from the disk.
-    pub(crate) async fn take_new_segment(&mut self) -> Result<Segment> {
+    pub async fn take_new_segment(&mut self) -> Result<Segment> {
         let Some((Source::Run(run), others)) = self.merge.first_and_next_key() else {
             return Err(Error::internal("a segment was asked of a memtable"));
         };
@@ -376,7 +376,7 @@ impl Cursor {
     }
 
     /// Bytes of the blocks that it keeps in memory.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         self.merge.held_bytes()
     }
 

@@ -13,8 +13,8 @@ use super::output::{Cuts, Output};
 use super::retention::Resolution;
 use super::table::builder::Shape;
 use super::version::Sealed;
-use crate::base::sqlstate::SqlState;
 use crate::base::time::Timestamp;
+use crate::base::{boxed::boxed, sqlstate::SqlState};
 use crate::error::{Error, Result};
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,14 +25,14 @@ pub const RETRY: Duration = Duration::from_secs(1);
 /// Flushes what is sealed until the engine closes.
 pub async fn run(engine: Rc<Engine>) {
     // What does not go on all the time is boxed: a core may have thousands of trees whose tasks only wait.
-    Box::pin(open::wait_for_room(&engine)).await;
+    boxed(open::wait_for_room(&engine)).await;
     while !engine.closing.get() {
         let oldest = engine.current().sealed.last().cloned();
         let Some(sealed) = oldest else {
             engine.flush_wanted.wait().await;
             continue;
         };
-        match Box::pin(flush(&engine, &sealed)).await {
+        match boxed(flush(&engine, &sealed)).await {
             Ok(()) => {
                 engine.failure.take();
             }

@@ -514,7 +514,7 @@ impl MemoryCursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{base::steps, storage::lsm::Resolution};
+    use crate::storage::lsm::Resolution;
     use std::collections::BTreeMap;
 
     fn next(state: &mut u64) -> u64 {

@@ -9,7 +9,7 @@ use super::memtable::MemoryCursor;
 use super::retention::{Provisional, View};
 use super::run::{RunCursor, Walk};
 use super::value::ValueRef;
-use crate::base::time::Timestamp;
+use crate::base::{boxed::boxed, time::Timestamp};
 use crate::error::Result;
 use std::cmp::Ordering;
 
@@ -301,7 +301,7 @@ impl Merge {
                 && run.needs_load()?
             {
                 match run.skips_damage() {
-                    true => _ = Box::pin(run.load_or_skip()).await?,
+                    true => _ = boxed(run.load_or_skip()).await?,
                     false => run.load().await?,
                 }
             }

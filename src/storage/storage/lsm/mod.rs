@@ -48,7 +48,7 @@ pub mod retention;
 mod run;
 mod sample;
 mod scrub;
-pub(crate) mod segment;
+pub mod segment;
 mod shortcuts;
 mod spare;
 mod statistics;
@@ -82,9 +82,12 @@ pub use stored::{Gap, Stored, StoredVersion, open_table};
 pub use throttle::Backlog;
 pub use value::ValueRef;
 
-use crate::base::ids::StorageId;
 use crate::base::limits;
 use crate::base::time::Timestamp;
+use crate::base::{
+    boxed::{Boxed, boxed},
+    ids::StorageId,
+};
 use crate::env::{Env, Task, TaskClass};
 use crate::error::{Error, Result};
 use crate::storage::log::LogPosition;
@@ -135,17 +138,21 @@ pub enum Newest {
 
 impl Lsm {
     /// Opens the tree in a folder, or makes one there, and starts its tasks.
-    pub async fn open(env: &Env, options: Options) -> Result<Lsm> {
-        let lsm = Lsm::read(env, options).await?;
-        lsm.begin().await?;
-        Ok(lsm)
+    pub fn open(env: &Env, options: Options) -> Boxed<'_, Result<Lsm>> {
+        boxed(async move {
+            let lsm = Lsm::read(env, options).await?;
+            lsm.begin().await?;
+            Ok(lsm)
+        })
     }
 
     /// Reads the tree in a folder, which stays as it is until [`Lsm::begin`]: for owners whose log tells whether the tree is
     /// whole. What is applied meanwhile stays in memory, as it did when it was first written.
-    pub async fn read(env: &Env, options: Options) -> Result<Lsm> {
-        let engine = open::open(env, options).await?;
-        Ok(Lsm(Rc::new(Inner { engine, tasks: RefCell::default(), optional: RefCell::default() })))
+    pub fn read(env: &Env, options: Options) -> Boxed<'_, Result<Lsm>> {
+        boxed(async move {
+            let engine = open::open(env, options).await?;
+            Ok(Lsm(Rc::new(Inner { engine, tasks: RefCell::default(), optional: RefCell::default() })))
+        })
     }
 
     /// Makes the folder the tree's own, with nothing in it that it does not need, and starts its tasks. If the disk is full, that is
@@ -308,11 +315,11 @@ impl Lsm {
 
     /// Reads the missing blocks of a few dozen keys into the cache, all at the same time.
     pub async fn prefetch<'k>(&self, view: &View, keys: impl Iterator<Item = &'k [u8]>) {
-        Box::pin(lookup::prefetch(self.engine(), view, keys)).await;
+        boxed(lookup::prefetch(self.engine(), view, keys)).await;
     }
 
     /// Speeds up the lookups of some keys that follow at once, by overlapping their misses in the processor's cache.
-    pub(crate) fn preload<'k>(&self, keys: impl ExactSizeIterator<Item = &'k [u8]>) {
+    pub fn preload<'k>(&self, keys: impl ExactSizeIterator<Item = &'k [u8]>) {
         preload::lookups(self.engine(), keys);
     }
 
@@ -468,24 +475,26 @@ impl Lsm {
     }
 
     /// Compacts all tables that touch a range of user keys, both ends included, and waits for it.
-    pub async fn compact_range(&self, start: &[u8], end: &[u8]) -> Result<()> {
-        self.engine().compact_ranges(&[(start.to_vec(), end.to_vec())]).await
+    pub fn compact_range<'a>(&'a self, start: &'a [u8], end: &'a [u8]) -> Boxed<'a, Result<()>> {
+        boxed(async move { self.engine().compact_ranges(&[(start.to_vec(), end.to_vec())]).await })
     }
 
     /// Removes the versions of these storages that the horizon has passed, from memtables and tables. `None`: of all storages.
-    pub async fn vacuum(&self, storages: Option<&[StorageId]>) -> Result<()> {
-        let ranges = match storages {
-            Some(storages) => storages.iter().copied().map(storage_range).collect(),
-            None => vec![(Vec::new(), cleanup::KEY_MAX.to_vec())],
-        };
-        let engine = self.engine();
-        let active = engine.current().active.clone();
-        if !active.deleted().is_empty() || ranges.iter().any(|(start, end)| active.touches(start, end)) {
-            engine.seal();
-        }
-        drop(active);
-        engine.sealed_flushed().await?;
-        engine.compact_ranges(&ranges).await
+    pub fn vacuum<'a>(&'a self, storages: Option<&'a [StorageId]>) -> Boxed<'a, Result<()>> {
+        boxed(async move {
+            let ranges = match storages {
+                Some(storages) => storages.iter().copied().map(storage_range).collect(),
+                None => vec![(Vec::new(), cleanup::KEY_MAX.to_vec())],
+            };
+            let engine = self.engine();
+            let active = engine.current().active.clone();
+            if !active.deleted().is_empty() || ranges.iter().any(|(start, end)| active.touches(start, end)) {
+                engine.seal();
+            }
+            drop(active);
+            engine.sealed_flushed().await?;
+            engine.compact_ranges(&ranges).await
+        })
     }
 
     /// Whether [`Lsm::close`] was called.

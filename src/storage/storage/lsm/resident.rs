@@ -14,7 +14,7 @@ use super::{
     table::{block::Block, filter::Filter, format::Handle},
 };
 use crate::{
-    base::{ids::StorageId, time::Timestamp},
+    base::{boxed::boxed, ids::StorageId, time::Timestamp},
     error::Result,
 };
 use std::{
@@ -118,7 +118,7 @@ pub async fn pin(table: &Table) {
     }
     let mut pinned = PinnedBlocks::default();
     (pinned.storages, pinned.memory) = (storages_within(table), Some(table.store().memory.clone()));
-    if let Err(error) = Box::pin(load(table, &mut pinned)).await {
+    if let Err(error) = boxed(load(table, &mut pinned)).await {
         tracing::error!(%error, "blocks of a memory table could not be loaded");
     }
     table.resident.replace(pinned);

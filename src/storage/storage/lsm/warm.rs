@@ -8,7 +8,7 @@ use super::{
     segment::tree_of,
     version::Version,
 };
-use crate::{env::signal::Signal, error::Result};
+use crate::{base::boxed::boxed, env::signal::Signal, error::Result};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -58,7 +58,7 @@ pub async fn run(engine: Rc<Engine>) {
     let warming = &engine.warming;
     loop {
         while warming.is_sweep_due.take() {
-            Box::pin(sweep(&engine)).await;
+            boxed(sweep(&engine)).await;
         }
         let next = warming.cold.borrow_mut().pop_last();
         let Some(number) = next else {
@@ -67,7 +67,7 @@ pub async fn run(engine: Rc<Engine>) {
         };
         let table = engine.current().version.tables().find(|table| table.meta.number == number).cloned();
         if let Some(table) = table
-            && let Err(error) = Box::pin(read(&engine, &table)).await
+            && let Err(error) = boxed(read(&engine, &table)).await
         {
             tracing::debug!(%error, "a new SSTable was not read into the cache");
         }

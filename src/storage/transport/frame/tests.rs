@@ -6,7 +6,7 @@ use crate::env::sim::Random;
 /// `DISTDB_REWRITE=1` writes it anew, and the seeds of the fuzz target with it.
 #[test]
 fn the_generated_code_is_current() {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = crate::base::golden::repository();
     let described = protox::compile([root.join("proto/transport.proto")], [root.join("proto")]).unwrap();
     let out = tempfile::tempdir().unwrap();
     prost_build::Config::new().out_dir(out.path()).bytes(["."]).compile_fds(described).unwrap();
@@ -14,7 +14,7 @@ fn the_generated_code_is_current() {
     let made = format!(
         "//! The messages of `proto/transport.proto`, generated: to be changed there. See `tests.rs`.\n\n{made}"
     );
-    let path = root.join("src/transport/frame/generated.rs");
+    let path = root.join("src/storage/transport/frame/generated.rs");
     if std::env::var_os("DISTDB_REWRITE").is_some() {
         std::fs::write(&path, &made).unwrap();
         let seeds = root.join("tools/fuzz/seeds/frames");

@@ -1,7 +1,7 @@
 //! Transfers between accounts, each with a receipt.
 
 use super::{Tables, Told, number, read};
-use crate::testing::cluster::{client::Client, connection::Failure, trace::Trace};
+use crate::cluster::{client::Client, connection::Failure, trace::Trace};
 use std::{cell::RefCell, collections::BTreeMap};
 
 const ACCOUNTS: i64 = 8;
@@ -113,7 +113,7 @@ async fn audit(client: &mut Client, trace: &Trace) {
     client.disconnect();
 }
 
-fn check_sum(row: &[crate::base::value::Value], client: &Client, trace: &Trace) {
+fn check_sum(row: &[distdb::base::value::Value], client: &Client, trace: &Trace) {
     if (number(row, 0), number(row, 1)) != (ACCOUNTS * OPENING, ACCOUNTS) {
         trace.violation(format!("{} saw accounts that do not add up: {row:?}", client.who()));
     }

@@ -4,7 +4,8 @@
 //! this write skew, and no later transaction hides it. In some runs the entries of two desks are rows of an ordinary table.
 
 use super::{Tables, Told, read};
-use crate::{
+use crate::cluster::{client::Client, trace::Trace};
+use distdb::{
     base::{locking::KeyLock, value::Value},
     coordinator::{
         Coordinator, LockStrategy, Principal, RecordKey, RecordOptions, TableName, TransactionHandle,
@@ -13,7 +14,6 @@ use crate::{
     },
     env::{Env, TaskClass, signal::oneshot},
     error::{Effect, Result},
-    testing::cluster::{client::Client, trace::Trace},
 };
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 

@@ -3,10 +3,8 @@
 //! replication factors meanwhile, under their own checks.
 
 use super::{Told, Workload, number, read};
-use crate::{
-    base::{join::join_all, sqlstate::SqlState},
-    testing::cluster::{HEALED_MAX, client::Client, connection::Failure},
-};
+use crate::cluster::{HEALED_MAX, client::Client, connection::Failure};
+use distdb::base::{join::join_all, sqlstate::SqlState};
 use futures_lite::future::zip;
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 

@@ -4,7 +4,7 @@
 //! exceeds the increments that were not refused. A conditional UPDATE that changes nothing also tells that a value is reached.
 
 use super::{Tables, Told, number, read};
-use crate::testing::cluster::{client::Client, trace::Trace};
+use crate::cluster::{client::Client, trace::Trace};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -92,7 +92,7 @@ impl Counter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::cluster::Simulation;
+    use crate::cluster::Simulation;
 
     #[test]
     fn a_counter_that_is_too_low_or_too_high_is_caught() {

@@ -1,7 +1,7 @@
 //! Rows inserted several at a time into a table whose schema changes.
 
 use super::{Tables, Told, number, read};
-use crate::testing::cluster::{client::Client, connection::Failure, trace::Trace};
+use crate::cluster::{client::Client, connection::Failure, trace::Trace};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},

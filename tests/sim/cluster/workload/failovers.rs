@@ -6,7 +6,7 @@
 //! - those of `led_copied` are in the table, and in the Raft table that its trigger fills.
 
 use super::{Told, number, read};
-use crate::testing::cluster::{client::Client, trace::Trace};
+use crate::cluster::{client::Client, trace::Trace};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},

@@ -5,10 +5,8 @@
 //! time and never return to it, so no later statement hides a violation.
 
 use super::{Tables, Told, number, read};
-use crate::{
-    base::sqlstate::SqlState,
-    testing::cluster::{client::Client, connection::Failure, trace::Trace},
-};
+use crate::cluster::{client::Client, connection::Failure, trace::Trace};
+use distdb::base::sqlstate::SqlState;
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 /// For so long all clients work on the same parent.
@@ -91,7 +89,7 @@ impl Families {
     }
 }
 
-fn report(orphans: &crate::node::Rows, client: &Client, trace: &Trace) {
+fn report(orphans: &distdb::node::Rows, client: &Client, trace: &Trace) {
     for row in orphans {
         trace.violation(format!("{}: row {} has no parent", client.who(), number(row, 0)));
     }

@@ -2,7 +2,7 @@
 //! the storage that was truncated, and so an older generation.
 
 use super::{Tables, number};
-use crate::testing::cluster::{client::Client, trace::Trace};
+use crate::cluster::{client::Client, trace::Trace};
 use std::cell::Cell;
 
 /// By key, by a scan, and by key inside a transaction.

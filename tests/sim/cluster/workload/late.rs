@@ -5,7 +5,7 @@
 //! - Each `late_emptied_N` is truncated once, soon after a node has become unreachable, and is written only after that.
 
 use super::{Told, number, read};
-use crate::testing::cluster::{client::Client, trace::Trace};
+use crate::cluster::{client::Client, trace::Trace};
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},

@@ -4,7 +4,7 @@
 //! see all of its entries whenever it looks. In the end both tables have all of them or none.
 
 use super::{Tables, Told, number, read};
-use crate::testing::cluster::{client::Client, connection::Failure, trace::Trace};
+use crate::cluster::{client::Client, connection::Failure, trace::Trace};
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 /// The entries of each transaction.

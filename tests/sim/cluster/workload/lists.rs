@@ -1,11 +1,8 @@
 //! Text to which numbers are appended.
 
 use super::{Tables, Told, read};
-use crate::{
-    base::value::Value,
-    node::Rows,
-    testing::cluster::{client::Client, trace::Trace},
-};
+use crate::cluster::{client::Client, trace::Trace};
+use distdb::{base::value::Value, node::Rows};
 use std::{cell::RefCell, time::Duration};
 
 const KEYS: i64 = 3;

@@ -5,11 +5,8 @@
 //! table, so no later statement hides a violation.
 
 use super::{Told, number, read};
-use crate::{
-    base::value::Value,
-    node::Rows,
-    testing::cluster::{client::Client, trace::Trace},
-};
+use crate::cluster::{client::Client, trace::Trace};
+use distdb::{base::value::Value, node::Rows};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,

@@ -44,7 +44,7 @@ pub use multi::await_convergence;
 pub use multi::divergence;
 
 use super::{client::Client, connection::Failure, trace::Trace};
-use crate::{base::value::Value, env::Env, node::Rows};
+use distdb::{base::value::Value, env::Env, node::Rows};
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 /// How the tables of a run are partitioned.

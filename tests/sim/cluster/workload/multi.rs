@@ -9,12 +9,12 @@
 //! - `multi_hinted`: the same with a sloppy quorum. It has no deletes, because their tombstones would outlast the run.
 
 use super::{Tables, Told, number, read};
-use crate::{
+use crate::cluster::{HEALED_MAX, client::Client, machines::Machines, trace::Trace};
+use distdb::{
     base::{ids::StorageId, value::Value},
     env::TaskClass,
     node::Rows,
     shard::Shard,
-    testing::cluster::{HEALED_MAX, client::Client, machines::Machines, trace::Trace},
 };
 use std::{
     cell::RefCell,

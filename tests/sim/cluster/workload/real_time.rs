@@ -4,7 +4,7 @@
 //! No read may return a write after another one that began later has been acknowledged, whatever the clocks of the nodes say.
 
 use super::{Tables, Told, number, read};
-use crate::testing::cluster::{client::Client, trace::Trace};
+use crate::cluster::{client::Client, trace::Trace};
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 const KEYS: u64 = 4;

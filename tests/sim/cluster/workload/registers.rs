@@ -1,7 +1,7 @@
 //! Single rows that are read, written, and exchanged when they have a value.
 
 use super::{Tables, Told, number, read};
-use crate::testing::cluster::{
+use crate::cluster::{
     client::Client,
     linearizable::{Action, Operation, is_linearizable, stale_read},
     trace::Trace,

@@ -1,6 +1,6 @@
 //! Changes of the schema, each of which may find its work done or undone by one of which nobody knows the outcome.
 
-use crate::testing::random::Random;
+use distdb::base::generate::Random;
 
 /// A change.
 pub fn change(random: &mut Random) -> String {

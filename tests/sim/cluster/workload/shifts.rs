@@ -4,7 +4,7 @@
 //! - A ward has one night shift at most. A transaction looks for one by a condition and inserts it, so only a phantom conflicts.
 
 use super::{Tables, number, read};
-use crate::testing::cluster::{client::Client, trace::Trace};
+use crate::cluster::{client::Client, trace::Trace};
 
 const WARDS: u64 = 2;
 

@@ -27,7 +27,7 @@ impl Operation {
     }
 
     /// A copy without the records that have deltas.
-    pub(crate) fn with_deltas_only(&self) -> Operation {
+    pub fn with_deltas_only(&self) -> Operation {
         let mut copy = self.clone();
         for delta in &self.deltas {
             if let Some(entry) = copy.entries.get_mut(delta.entry as usize) {
@@ -38,7 +38,7 @@ impl Operation {
     }
 
     /// The operation with whole records alone.
-    pub(crate) fn without_deltas(self) -> Operation {
+    pub fn without_deltas(self) -> Operation {
         Operation { deltas: Vec::new(), ..self }
     }
 }
@@ -47,13 +47,13 @@ impl Operation {
 mod tests {
     #[test]
     fn the_generated_code_is_current() {
-        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        let root = crate::base::golden::repository();
         let described = protox::compile([root.join("proto/multi.proto")], [root.join("proto")]).unwrap();
         let out = tempfile::tempdir().unwrap();
         prost_build::Config::new().out_dir(out.path()).bytes(["."]).compile_fds(described).unwrap();
         let code = std::fs::read_to_string(out.path().join("distdb.multi.rs")).unwrap();
         let code = format!("//! Generated from `proto/multi.proto`. Do not edit; see `mod.rs`.\n\n{code}");
-        let path = root.join("src/replication/multi/proto/generated.rs");
+        let path = root.join("src/catalog/replication/multi/proto/generated.rs");
         if std::env::var_os("DISTDB_REWRITE").is_some() {
             std::fs::write(&path, &code).unwrap();
         }

@@ -5,12 +5,8 @@ use super::super::{
     Body, Entry, EntryId, GroupId, HardState, Index, Membership, Message, Payload, ReplicaId, Snapshot,
 };
 use super::super::{Term, Write, WriteNumber, decode};
-use crate::base::{
-    golden::hexadecimal,
-    ids::NodeId,
-    limits,
-    protobuf::{Encoding, testing::Declared},
-};
+use crate::base::{golden::hexadecimal, ids::NodeId, limits, protobuf::Encoding};
+use crate::declared::Declared;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -131,7 +127,7 @@ fn messages_come_back() {
         let bytes = encoded(encoding, &message);
         assert_eq!(decode(encoding, bytes.repeat(2).into()).unwrap(), [message.clone(), message]);
         assert!(decode(encoding, bytes.slice(..bytes.len() - 1)).is_err());
-        damage(&mut random, &bytes, |bytes| crate::testing::any_bytes::raft(&bytes));
+        damage(&mut random, &bytes, |bytes| crate::replication::raft::round_trip::check(&bytes));
     }
 }
 
@@ -334,4 +330,10 @@ fn senseless_messages_stop_nobody() {
             }
         }
     }
+}
+
+#[test]
+#[should_panic(expected = "an undeclared field")]
+fn control_an_undeclared_field_is_noticed() {
+    Declared::new("raft", "Parcel").read(&[0x1A, 2, 0x78, 1]);
 }

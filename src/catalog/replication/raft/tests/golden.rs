@@ -246,7 +246,7 @@ fn show_write(write: &Write) -> String {
 
 fn run(name: &str) {
     let mut script = Script::default();
-    golden::run_in("src/replication/raft/testdata", name, |command| script.run(command));
+    golden::run_in("src/catalog/replication/raft/testdata", name, |command| script.run(command));
 }
 
 #[test]

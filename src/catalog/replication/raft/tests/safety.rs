@@ -1,6 +1,6 @@
 //! Many seeds of the simulation, and controls: a rule left out must be found out.
 //!
-//! `DISTDB_RAFT_SEEDS=0..100000 cargo test --release --lib raft` runs more of them, `DISTDB_RAFT_SEEDS=7..8` one.
+//! `DISTDB_RAFT_SEEDS=0..100000 cargo test --release -p distdb-catalog raft` runs more of them, `DISTDB_RAFT_SEEDS=7..8` one.
 
 use super::super::options::{Broken, Options};
 use super::simulation::{Plan, Simulation};

@@ -2,7 +2,7 @@
 
 pub(crate) mod documents;
 mod json;
-pub(crate) mod trigger;
+pub mod trigger;
 pub(crate) mod values;
 
 use super::{bytea, text_search::without_accents};
@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The setting with the configuration of the functions that are given none.
-pub(crate) const DEFAULT_CONFIGURATION: &str = "default_text_search_config";
+pub const DEFAULT_CONFIGURATION: &str = "default_text_search_config";
 
 const VECTOR: Slot = Slot::Exact(DataType::of(TypeKind::Tsvector));
 const QUERY: Slot = Slot::Exact(DataType::of(TypeKind::Tsquery));

@@ -18,16 +18,16 @@ use crate::{
 const BY_NAME: u32 = 3752;
 const BY_COLUMN: u32 = 3753;
 /// Their oids, which triggers store, and their names.
-pub(crate) const FUNCTIONS: [(u32, &str); 2] =
+pub const FUNCTIONS: [(u32, &str); 2] =
     [(BY_NAME, "tsvector_update_trigger"), (BY_COLUMN, "tsvector_update_trigger_column")];
 
 /// The columns of the text, if a trigger has one of these functions. An UPDATE that assigns none of them leaves the vector alone.
-pub(crate) fn sources(trigger: &Trigger) -> Option<&[String]> {
+pub fn sources(trigger: &Trigger) -> Option<&[String]> {
     trigger.arguments.get(2..).filter(|_| matches!(trigger.function, BY_NAME | BY_COLUMN))
 }
 
 /// Fails for a trigger with one of these functions that could never run.
-pub(crate) fn check(trigger: &Trigger) -> Result<()> {
+pub fn check(trigger: &Trigger) -> Result<()> {
     let is_before_rows = trigger.timing == TriggerTiming::Before && trigger.for_each_row;
     if is_before_rows && !trigger.events.contains(&TriggerEvent::Delete) && trigger.arguments.len() >= 3 {
         return Ok(());
@@ -38,7 +38,7 @@ pub(crate) fn check(trigger: &Trigger) -> Result<()> {
 }
 
 /// Sets the vector of a new row, which has a value for each of `fields`.
-pub(crate) fn update(trigger: &Trigger, fields: &[&RowField], row: &mut [Value], context: &Context) -> Result<()> {
+pub fn update(trigger: &Trigger, fields: &[&RowField], row: &mut [Value], context: &Context) -> Result<()> {
     let [target, named, sources @ ..] = &trigger.arguments[..] else { return check(trigger) };
     let column = |name: &String, kinds: &[TypeKind]| {
         let missing = || Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));

@@ -7,11 +7,11 @@ pub(crate) mod access;
 pub(crate) mod build;
 mod contains;
 pub(crate) mod edit;
-pub(crate) mod outline;
-pub(crate) mod path;
+pub mod outline;
+pub mod path;
 mod raw;
 pub(crate) mod record;
-pub(crate) mod standard;
+pub mod standard;
 
 use super::{check_length, text};
 use crate::{

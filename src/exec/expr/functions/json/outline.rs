@@ -33,7 +33,7 @@ thread_local! {
 }
 
 /// Lets this core keep outlines while it lives.
-pub(crate) struct OutlineKeeper(());
+pub struct OutlineKeeper(());
 
 impl OutlineKeeper {
     pub fn new() -> OutlineKeeper {

@@ -23,12 +23,12 @@ use crate::{
 use std::collections::BTreeSet;
 
 /// Takes a text, the word after IS JSON, and whether keys must be unique.
-pub(crate) const IS_JSON: &str = "is_json";
+pub const IS_JSON: &str = "is_json";
 /// Takes a `json` value, and fails if an object in it has a key twice.
-pub(crate) const WITH_UNIQUE_KEYS: &str = "json_with_unique_keys";
+pub const WITH_UNIQUE_KEYS: &str = "json_with_unique_keys";
 /// Take whether NULLs are left out and whether keys must be unique, and then the elements, or keys and values in turn.
-pub(crate) const ARRAY: &str = "standard_json_array";
-pub(crate) const OBJECT: &str = "standard_json_object";
+pub const ARRAY: &str = "standard_json_array";
+pub const OBJECT: &str = "standard_json_object";
 
 const STRICT_ARRAY: AggregateKernel = AggregateKernel { step: add_present_element, finish: finish_array };
 const PLAIN_OBJECT: AggregateKernel = AggregateKernel { step: add_member, finish: finish_object };

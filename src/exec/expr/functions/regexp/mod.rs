@@ -34,7 +34,7 @@ use std::{cell::Cell, ops::Range, sync::Arc};
 
 /// The expression compiled last, without and with Unicode rules: patterns are nearly always the same for all rows.
 #[derive(Default)]
-pub(crate) struct Cache([Cell<Option<Box<Compiled>>>; 2]);
+pub struct Cache([Cell<Option<Box<Compiled>>>; 2]);
 
 struct Compiled {
     pattern: Arc<str>,
@@ -69,7 +69,7 @@ fn too_complex() -> Error {
         .with_hint("Use a shorter pattern, fewer levels of groups or smaller counts.")
 }
 
-pub(crate) const MATCHES: Entry = overloaded(
+pub const MATCHES: Entry = overloaded(
     "Matches",
     &[
         symbol(153, "~", &[TEXT, TEXT], BOOL),
@@ -79,7 +79,7 @@ pub(crate) const MATCHES: Entry = overloaded(
     |call, arguments| test_match(call, arguments, "", true),
 );
 
-pub(crate) const NOT_MATCHES: Entry = overloaded(
+pub const NOT_MATCHES: Entry = overloaded(
     "NotMatches",
     &[
         symbol(156, "!~", &[TEXT, TEXT], BOOL),

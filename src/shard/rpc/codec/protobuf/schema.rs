@@ -18,7 +18,7 @@ use std::{
 
 /// A protobuf type.
 #[derive(Clone)]
-pub(crate) struct Type {
+pub struct Type {
     name: String,
     /// What it contributes to the name of a list or a pair.
     title: String,

@@ -4,13 +4,14 @@ use super::{
     calls::{every_request, every_response},
     schema::{Described, Schema},
 };
+use crate::declared::Declared;
 use crate::{
     base::{
         generate::Generator,
         golden::hexadecimal,
         ids::{NodeId, Seat, ShardId, TabletId, TransactionId},
         limits,
-        protobuf::{Encoding, MAGIC, put_bytes, testing::Declared},
+        protobuf::{Encoding, MAGIC, put_bytes},
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -36,7 +37,7 @@ fn schema() -> Schema {
 }
 
 fn read_file(path: &str) -> String {
-    std::fs::read_to_string(std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
+    std::fs::read_to_string(crate::base::golden::repository().join(path)).unwrap()
 }
 
 /// The declarations that a `.proto` text lacks (+) and has too many (-). Lines of comments do not count.

@@ -10,7 +10,7 @@ use super::keep::Keeper;
 use super::manual::Request;
 use super::pick::{Choice, Situation, depth_removed, pick, tables};
 use super::settled::Settled;
-use crate::base::time::Timestamp;
+use crate::base::{boxed::boxed, time::Timestamp};
 use crate::error::{Error, Result};
 use crate::storage::lsm::deleted::Deleted;
 use crate::storage::lsm::engine::Engine;
@@ -53,7 +53,7 @@ pub async fn run(engine: Rc<Engine>) {
         // Damage may have been found since.
         engine.measure_depth();
         if let Some(edit) = decided(&engine) {
-            if let Err(error) = Box::pin(engine.commit(edit, None)).await {
+            if let Err(error) = boxed(engine.commit(edit, None)).await {
                 note_failure(&engine, "noting decided tables", error);
                 engine.env.sleep(RETRY).await;
             }
@@ -79,7 +79,7 @@ pub async fn run(engine: Rc<Engine>) {
         was_requested = request.is_some();
         tracing::debug!(%choice, "compaction");
         // Boxed: most trees have nothing to do, and their tasks need no room for this.
-        match Box::pin(carry_out(&engine, &choice)).await {
+        match boxed(carry_out(&engine, &choice)).await {
             Ok(()) => {
                 engine.counters.compactions.set(engine.counters.compactions.get() + 1);
                 engine.compaction_failure.take();

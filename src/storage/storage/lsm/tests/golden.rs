@@ -17,7 +17,7 @@ use crate::storage::lsm::table::properties::Properties;
 use crate::storage::lsm::{Gone, Options, Provisional, Resolution};
 use std::rc::Rc;
 
-const FOLDER: &str = "src/storage/lsm/testdata";
+const FOLDER: &str = "src/storage/storage/lsm/testdata";
 
 /// Lines of sixteen bytes; runs of zero lines are left out.
 fn dump(bytes: &[u8]) -> String {

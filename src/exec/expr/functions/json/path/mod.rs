@@ -4,7 +4,7 @@
 
 mod evaluate;
 mod parse;
-pub(crate) mod query;
+pub mod query;
 pub(crate) mod search;
 
 use super::{JSONB, invalid, jsonb, parsed};

@@ -17,18 +17,18 @@ use crate::{
 };
 
 /// Takes the document, the path, its variables, the letters of the options, and the results ON EMPTY and ON ERROR.
-pub(crate) const QUERY: &str = "standard_json_query";
+pub const QUERY: &str = "standard_json_query";
 /// The same for a result type whose input depends on the session.
-pub(crate) const STABLE_QUERY: &str = "stable_json_query";
+pub const STABLE_QUERY: &str = "stable_json_query";
 
 /// The letters of the options. Without the first two it is `JSON_QUERY`.
-pub(crate) const EXISTS: char = 'x';
-pub(crate) const VALUE: char = 'v';
-pub(crate) const WRAPS: char = 'w';
-pub(crate) const WRAPS_SEVERAL: char = 'c';
-pub(crate) const OMITS_QUOTES: char = 'q';
-pub(crate) const FAILS_ON_EMPTY: char = 'e';
-pub(crate) const FAILS_ON_ERROR: char = 'f';
+pub const EXISTS: char = 'x';
+pub const VALUE: char = 'v';
+pub const WRAPS: char = 'w';
+pub const WRAPS_SEVERAL: char = 'c';
+pub const OMITS_QUOTES: char = 'q';
+pub const FAILS_ON_EMPTY: char = 'e';
+pub const FAILS_ON_ERROR: char = 'f';
 
 pub(crate) const ENTRIES: &[Entry] =
     &[internal(QUERY, query).nullable(), internal(STABLE_QUERY, query).nullable().stable().reads_catalog()];

@@ -1,14 +1,17 @@
 //! Encoded messages for the fuzzers.
 
-use super::{
-    Message, encode_as,
-    testing::{batch, calling, context, fragment, fragments, requests, responses, summary},
-};
-use crate::{
+use super::plans::fragments;
+use crate::any_bytes;
+use distdb::{
     base::{generate::Generator, protobuf::Encoding},
     catalog::Catalog,
-    rpc::FragmentRequest,
-    testing::any_bytes,
+    rpc::{
+        FragmentRequest,
+        codec::{
+            Message, encode_as,
+            testing::{batch, calling, context, fragment, requests, responses, summary},
+        },
+    },
 };
 use std::sync::Arc;
 
@@ -45,7 +48,7 @@ pub(crate) fn samples(encoding: Encoding) -> Vec<(String, Vec<u8>)> {
         "SELECT b, count(*), sum(c), max(d) FROM t WHERE a > 5 AND b LIKE 'x%' GROUP BY b ORDER BY 2 DESC LIMIT 3;
         SELECT x.a, y.b FROM t x JOIN t y ON x.a = y.id WHERE x.id IN (1, 2, 3) OR (y.e)[1] = 7;
         UPDATE t SET a = a + 1, b = upper(b) WHERE id = 4 RETURNING *; DELETE FROM t WHERE id < 9";
-    for (number, parsed) in crate::sql::parse::script(statements).unwrap().iter().enumerate() {
+    for (number, parsed) in distdb::sql::parse::script(statements).unwrap().iter().enumerate() {
         let statement = any_bytes::prepare(parsed, &catalog).unwrap();
         all.extend(
             fragments(&statement).iter().map(|sent| sample(encoding, format!("fragment-{number}"), sent, &catalog)),

@@ -1,15 +1,17 @@
 //! An independent protobuf implementation, which knows the messages only from `proto/`.
+//!
+//! It needs a development dependency, so the tests of `distdb-shard` include this file instead of importing it.
 
 use prost::Message;
 use protox::prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 
 /// A message as `proto/` declares it.
-pub(crate) struct Declared(MessageDescriptor);
+pub struct Declared(MessageDescriptor);
 
 impl Declared {
     /// The message `name` of `proto/{package}.proto`.
     pub fn new(package: &str, name: &str) -> Declared {
-        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
+        let folder = crate::base::golden::repository().join("proto");
         let mut compiler = protox::Compiler::new([folder]).unwrap();
         compiler.open_file(format!("{package}.proto")).unwrap();
         Declared(compiler.descriptor_pool().get_message_by_name(&format!("distdb.{package}.{name}")).unwrap())
@@ -38,10 +40,4 @@ fn show(value: &Value) -> String {
         Value::Bytes(bytes) => bytes.escape_ascii().to_string(),
         other => format!("{other:?}"),
     }
-}
-
-#[test]
-#[should_panic(expected = "an undeclared field")]
-fn control_an_undeclared_field_is_noticed() {
-    Declared::new("raft", "Parcel").read(&[0x1A, 2, 0x78, 1]);
 }
