@@ -150,6 +150,15 @@ fn check_follower_reads(node: &Node, other: &Node) {
     assert_eq!(pipeline(a, &["UPDATE t SET v = 101 WHERE id = 3"]), "40001");
 }
 
+/// Only a statement that is its whole transaction may commit inside a procedure.
+fn check_messages_before_sync(node: &Node) {
+    let socket = &mut connect(node);
+    let commits = || statement("DO $$BEGIN COMMIT; END$$");
+    let (close, flush) = (message(b'C', b"P\0"), message(b'H', b""));
+    assert_eq!(ask(socket, &[commits(), close.clone(), flush, sync()], 1), "(DO)");
+    assert_eq!(ask(socket, &[commits(), close, statement("SELECT 1"), sync()], 1), "2D000");
+}
+
 fn check_clock(node: &Node) {
     let socket = &mut connect(node);
     let read = "SELECT extract(epoch FROM now()) FROM t WHERE id = 1";
@@ -200,6 +209,7 @@ fn check_reads(node: &Node, other: &Node) {
     node.connect().batch_execute(table).unwrap();
     check_conflicts(node, other);
     check_follower_reads(node, other);
+    check_messages_before_sync(node);
     check_clock(node);
     check_totals(node, other);
 }

@@ -5,7 +5,7 @@
 use super::{
     backend::{Backend, Description},
     connection::Failure,
-    input::Frame,
+    input::{Frame, Input},
     message::{self, Format, Target, tag},
     output::Output,
     pipeline, point_reads,
@@ -89,7 +89,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
     }
 
     pub(super) async fn execute(&mut self, frame: &Frame) -> Result<(), Failure> {
-        let sync_follows = self.connection.input.next_tag() == Some(tag::SYNC);
+        let sync_follows = is_last_before_sync(&self.connection.input);
         let message::Execute { portal, rows_max } = message::execute(self.connection.input.body(frame)?)?;
         let portal = if portal.is_empty() { String::new() } else { portal.to_owned() };
         let formats = self.formats.get(&portal).cloned().unwrap_or(TEXT);
@@ -147,4 +147,20 @@ pub(super) fn describe_rows(output: &mut Output, prepared: &impl Description, fo
     let start = output.bytes_mut().len();
     output.row_description(fields, |_| Format::Text);
     prepared.encoded_fields().get_or_init(|| output.bytes_mut()[start..].into());
+}
+
+/// Whether a Sync has arrived, and nothing before it can run a statement or fail. Some drivers close the portal or flush first.
+#[inline]
+fn is_last_before_sync(input: &Input) -> bool {
+    let is_inert = |&(tag, body): &(u8, &[u8])| match tag {
+        tag::FLUSH => body.is_empty(),
+        tag::CLOSE => message::target(body, "CLOSE").is_ok(),
+        _ => false,
+    };
+    match input.next_tag() {
+        Some(tag::FLUSH | tag::CLOSE) => {
+            input.waiting().find(|next| !is_inert(next)).is_some_and(|(tag, _)| tag == tag::SYNC)
+        }
+        next => next == Some(tag::SYNC),
+    }
 }
