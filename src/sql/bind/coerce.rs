@@ -343,4 +343,13 @@ fn same_type(from: DataType, to: DataType) -> bool {
 
 fn is_column(expr: &Expr) -> bool {
     matches!(expr, Expr::Column { .. } | Expr::Parameter { .. } | Expr::Literal { .. })
+        || relabelled_column(expr).is_some()
+}
+
+/// The column within the result of an inlined function, if [`relabelled`] has changed nothing that a comparison looks at.
+pub(super) fn relabelled_column(expr: &Expr) -> Option<&Expr> {
+    let column @ Expr::Column { data_type: from, .. } = without_relabel(expr) else { return None };
+    let to = expr.data_type();
+    let is_alike = from.kind == to.kind || (from.kind, to.kind) == (TypeKind::Varchar, TypeKind::Text);
+    (*from != to && is_alike && from.collation() == to.collation() && to.rules().is_none()).then_some(column)
 }

@@ -3,6 +3,7 @@
 use super::{
     Binder,
     anonymous_rows::{comparable, described, is_named_row, live_fields},
+    coerce::relabelled_column,
     collation::collated_sides,
     expression::operator_symbol,
     position::Start,
@@ -86,7 +87,7 @@ impl Binder<'_> {
     fn side(&mut self, side: (Expr, Span), common: DataType) -> Result<Expr> {
         let from = data_type(&side.0);
         if !is_unknown(from) && is_relabel(from, common) {
-            return Ok(side.0);
+            return Ok(relabelled_column(&side.0).cloned().unwrap_or(side.0));
         }
         self.implicit(side.0, common, side.1)
     }

@@ -3,7 +3,12 @@
 //! The parser gives a chain of them as a tree that is as deep as the chain is long. It is bound in a loop, and into a plan whose
 //! depth does not depend on the number of arms: all arms are appended, each row marked with its arm, and equal rows are grouped.
 
-use super::{Binder, Query, collation::require_equality, errors::no_common_type, size::check_depth};
+use super::{
+    Binder, Query,
+    collation::{require_equality, without_length},
+    errors::no_common_type,
+    size::check_depth,
+};
 use crate::{
     base::{
         fiber,
@@ -226,7 +231,7 @@ impl Binder<'_> {
             let plan = self.retype(query.plan, cast).map_err(|error| self.at(error, tree.span()))?;
             inputs.push(mark(number, operator, plan));
         }
-        Ok(Query { plan: Logical::Append { inputs }, fields })
+        Ok(Query { plan: with_common_lengths(Logical::Append { inputs }, &types), fields })
     }
 
     /// The distinct rows that a chain of INTERSECT, or of UNION and EXCEPT, gives.
@@ -276,4 +281,18 @@ fn compared(left: Expr, operator: Comparison, right: Expr) -> Expr {
 
 fn aggregate(function: AggregateFunction, arguments: Vec<Expr>) -> Aggregate {
     Aggregate { function, arguments, distinct: false, filter: None, order_by: Vec::new(), data_type: INT8 }
+}
+
+/// An append has the types of its first input. A length or scale that the other inputs lack must go, or an assignment would take
+/// their values to be within it.
+fn with_common_lengths(append: Logical, common: &[DataType]) -> Logical {
+    let (mut types, mut is_changed) = (append.types(), false);
+    for (own, common) in types.iter_mut().zip(common) {
+        let is_limited =
+            own.shown_modifier() != -1 && !own.kind.is_row() && own.kind != TypeKind::Jsonb && !own.is_vector();
+        if is_limited && common.shown_modifier() == -1 {
+            (*own, is_changed) = (without_length(*own), true);
+        }
+    }
+    if is_changed { append.projected(columns(types)) } else { append }
 }
