@@ -15,10 +15,9 @@ from typing import Any
 from peers import ROOT
 
 sys.path[1:1] = [str(ROOT / "benches"), str(ROOT / "tests")]
+from cluster import start_etcd
 from faults import Cluster
 from faults import Failure as NodeFailure
-
-from cluster import start_etcd
 
 HOST = "127.0.0.1"
 START_SECONDS_MAX = 60

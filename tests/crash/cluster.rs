@@ -38,7 +38,8 @@ fn variable(name: &str) -> Option<u64> {
 
 /// Runs a seed; a failure says how to repeat it.
 fn check(seed: u64) -> Result<Outcome, String> {
-    let repeat = format!("DISTDB_CLUSTER_SEED={seed} cargo test --release --test crash cluster -- --nocapture");
+    let repeat =
+        format!("DISTDB_CLUSTER_SEED={seed} cargo test --release -p distdb-sim --test crash cluster -- --nocapture");
     let outcome = catch_unwind(|| run(&Plan::of(seed)));
     let outcome = outcome.map_err(|_| format!("seed {seed} panicked\nAgain: {repeat}"))?;
     match &outcome.violations[..] {

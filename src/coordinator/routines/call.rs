@@ -163,7 +163,7 @@ async fn run(
         outer.connection.core.shard.env().yield_if_needed().await;
     }
     (state.has_old_clock, state.held_rows, state.is_tentative) = (outer.state.has_old_clock, held_rows, is_tentative);
-    let _outlines = OutlineKeeper::new();
+    let _outlines = OutlineKeeper::start();
     let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
     if is_plain && matches!(code.body, Body::Program(_)) {
         state.has_ended_transaction.clone_from(&outer.state.has_ended_transaction);

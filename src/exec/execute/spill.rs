@@ -1,6 +1,6 @@
 //! Rows outside of memory, as operators see them: runs of batches that are written, and read again.
 //!
-//! An operator does no I/O. It leaves what is to be done in [`Spill`] and answers [`Step::Spill`](super::Step::Spill); the
+//! An operator does no I/O. It leaves what is to be done in [`Spill`] and answers [`Step::Spill`]; the
 //! executor's driver carries it out in order, hands back what was read, and asks again. A block's place is free once it was
 //! read. What happens to runs that nobody read to their end is the driver's business: it drops all of them together.
 

@@ -545,18 +545,9 @@ pub(super) fn with_function<F, G>(signature: &Signature<F>, function: G) -> Sign
     Signature { name, function, arguments, result, optional, variadic, strict, volatility }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A duplicate wire name, or an entry that its module does not list, leaves a gap.
-    #[test]
-    fn numbers_have_no_gaps_or_duplicates() {
-        for kind in [Kind::Scalar, Kind::Operator] {
-            let of_kind = NUMBERED.iter().filter(|(listing, _)| listing.kind == kind);
-            for (place, (listing, signature)) in of_kind.enumerate() {
-                assert_eq!(usize::from(listing.number), place, "{}", signature.name);
-            }
-        }
-    }
+/// The name of the first signature whose number is not its place. A duplicate wire name, or an entry that its module does not list,
+/// leaves such a gap. The test is in `distdb-sql`, which has the catalog functions too.
+pub fn first_misnumbered(kind: Kind) -> Option<&'static str> {
+    let mut of_kind = NUMBERED.iter().filter(|(listing, _)| listing.kind == kind).enumerate();
+    of_kind.find(|(place, (listing, _))| usize::from(listing.number) != *place).map(|(_, (_, found))| found.name)
 }

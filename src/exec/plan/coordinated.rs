@@ -163,7 +163,7 @@ pub struct Lookup {
     pub key: Expr,
     /// Inner, left, semi or anti.
     pub kind: JoinKind,
-    /// As in [`Node::HashJoin`](super::Node::HashJoin).
+    /// As in [`Node::HashJoin`].
     pub keys: Vec<(Expr, Expr)>,
     pub residual: Option<Expr>,
     /// One more condition. With it the inner rows are sorted and searched, and not hashed.
@@ -192,7 +192,7 @@ pub struct RuntimeFilter {
     /// Gets the values of `key` as an array, or NULL if there are too many.
     pub slot: usize,
     pub key: Expr,
-    /// Which side of the join the outer plan is. The rest is as in [`Node::HashJoin`](super::Node::HashJoin).
+    /// Which side of the join the outer plan is. The rest is as in [`Node::HashJoin`].
     pub is_outer_left: bool,
     pub kind: JoinKind,
     pub keys: Vec<(Expr, Expr)>,

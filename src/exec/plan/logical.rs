@@ -1,6 +1,6 @@
 //! The logical plan: what is to be computed, before it is decided where and how.
 //!
-//! The binder builds it naively (joins as written, filters where they were written). [`optimize`](crate::sql::optimize) names its
+//! The binder builds it naively (joins as written, filters where they were written). `optimize` names its
 //! columns by id, reshapes it, and hands it in this form again to the step that makes the physical [`Node`](super::Node).
 
 use super::{

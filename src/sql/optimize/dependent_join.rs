@@ -3,7 +3,7 @@
 //!
 //! The outer values, the *domain*, are a batch that arrives in a slot, each row with its number. Operators group, sort and join
 //! by that number rather than by the values, so these may be NULL or of a type without equality. What becomes of a LIMIT is in
-//! [`dependent_limit`](super::dependent_limit), and of an aggregate in [`dependent_groups`](super::dependent_groups).
+//! [`dependent_limit`], and of an aggregate in [`dependent_groups`].
 
 use super::{
     Planner,

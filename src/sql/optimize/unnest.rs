@@ -1,8 +1,8 @@
 //! Subqueries become joins where that costs less than running them.
 //!
-//! This module finds the subqueries and weighs the joins. The rules that make them are [`exists`](super::exists),
-//! [`in_subquery`](super::in_subquery), [`scalar_subquery`](super::scalar_subquery) and
-//! [`aggregate_subquery`](super::aggregate_subquery). A subquery stays if [`correlation`](super::correlation) cannot take the outer
+//! This module finds the subqueries and weighs the joins. The rules that make them are [`exists`],
+//! [`in_subquery`], [`scalar_subquery`] and
+//! [`aggregate_subquery`]. A subquery stays if [`correlation`](super::correlation) cannot take the outer
 //! row out of it; it then runs for batches of outer values ([`batched`](super::batched)), or once for each.
 
 use super::{

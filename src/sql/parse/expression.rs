@@ -1,4 +1,4 @@
-//! Operators, with PostgreSQL's precedence and associativity. Operands are in [`operand`](super::operand).
+//! Operators, with PostgreSQL's precedence and associativity. Operands are in [`operand`].
 
 use super::{
     depth,

@@ -4,7 +4,10 @@ use super::notation;
 use crate::base::{batch::Batch, types::DataType, value::Value};
 use crate::error::{Error, Result};
 use crate::sql::{
-    expr::{Context, constant, convert, evaluate},
+    expr::{
+        Context, constant, convert, evaluate,
+        registry::{Kind, first_misnumbered},
+    },
     system::SYSTEM_CATALOG,
 };
 
@@ -59,6 +62,12 @@ fn columns_give_what_constants_give() {
             assert_eq!(shown, expected, "{text}");
         }
     }
+}
+
+#[test]
+fn numbers_have_no_gaps_or_duplicates() {
+    SYSTEM_CATALOG.install();
+    assert_eq!([Kind::Scalar, Kind::Operator].map(first_misnumbered), [None; 2]);
 }
 
 /// What a client would see: the text form, `NULL`, or `ERROR` with its code.

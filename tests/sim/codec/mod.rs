@@ -1,5 +1,6 @@
 //! Tests of the encodings that need the SQL planner or the catalog functions, which `distdb-shard` does not depend on.
 
+mod contexts;
 mod functions;
 mod plans;
 pub mod seeds;

@@ -151,6 +151,9 @@ pub fn context(catalog: &Arc<Catalog>) -> Arc<Context> {
 
 /// Calls a function of nothing.
 pub fn calling(wire_name: &str) -> Arc<Node> {
+    // The tests of higher crates install the real one.
+    #[cfg(test)]
+    crate::sql::expr::system_catalog::EMPTY.install();
     let function = by_wire_name(wire_name).unwrap();
     let data_type = DataType::of(TypeKind::Text);
     let call = Expr::Call { function, arguments: Vec::new(), data_type };

@@ -17,11 +17,10 @@ use crate::{
         mailbox::{Answer, Ask},
     },
     sql::{
-        expr::{Context, Expr, SessionFacts, function::AggregateFunction},
+        expr::{Expr, function::AggregateFunction},
         plan::{Gather, Node, Targets},
     },
 };
-use std::collections::BTreeMap;
 
 /// The bytes of a message are those of the message that is read from them.
 fn same_again<T: Message>(message: &T) -> Vec<u8> {
@@ -166,40 +165,6 @@ fn functions_have_names_that_come_back() {
         function.write(&mut Writer::new(&mut bytes, None));
         assert_eq!(AggregateFunction::read(&mut Reader::new(&bytes, None)).unwrap(), function);
     }
-}
-
-#[test]
-fn a_context_takes_along_what_the_plan_reads() {
-    let catalog = Arc::new(Catalog::bootstrap(2));
-    let here = FragmentRequest { context: context(&catalog), ..fragment(calling("Pi"), None) };
-    let arrive = |plan, to| through(&FragmentRequest { plan, ..here.clone() }, to).map(|arrived| arrived.context);
-    let plain = arrive(calling("Pi"), &catalog).unwrap();
-    assert!(plain.session.settings.is_empty() && Arc::ptr_eq(&plain.session.catalog, &catalog));
-    let settings = |arrived: Arc<Context>| arrived.session.settings.clone();
-    assert_eq!(settings(arrive(calling("CurrentSetting"), &catalog).unwrap()), here.context.session.settings);
-    assert!(settings(arrive(calling("DatabaseSize"), &catalog).unwrap()).is_empty());
-
-    let sent = |context: &Context| {
-        let context = Context { seed: 0, effects: Arc::default(), ..context.clone() };
-        let session = SessionFacts { settings: BTreeMap::new(), ..(*context.session).clone() };
-        shown(&Context { session: Arc::new(session), ..context })
-    };
-    assert_eq!(sent(&plain), sent(&here.context));
-    // The long text stands in it once.
-    assert!(matches!(&plain.parameters[..2], [Value::Text(a), Value::Text(b)] if Arc::ptr_eq(a, b)));
-    // No two copies draw the same numbers.
-    assert_ne!(arrive(calling("Pi"), &catalog).unwrap().seed, plain.seed);
-
-    // One that nobody else has comes whole; one that is another here is told.
-    let mut working = (*catalog).clone();
-    working.advance();
-    let changed = FragmentRequest { context: context(&Arc::new(working.clone())), ..here.clone() };
-    let changed = FragmentRequest { plan: calling("ToRegclass"), ..changed };
-    assert_eq!(*through(&changed, &catalog).unwrap().context.session.catalog, working);
-    let mut bytes = Vec::new();
-    encode(&changed, Some(&Arc::new(working)), &mut bytes).unwrap();
-    let error = decode::<FragmentRequest>(&bytes, Some(&catalog)).unwrap_err();
-    assert!(error.is_retryable(), "{error:?}");
 }
 
 #[test]

@@ -36,7 +36,7 @@ thread_local! {
 pub struct OutlineKeeper(());
 
 impl OutlineKeeper {
-    pub fn new() -> OutlineKeeper {
+    pub fn start() -> OutlineKeeper {
         KEEPERS.set(KEEPERS.get() + 1);
         OutlineKeeper(())
     }
