@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # The long randomised runs: crash points, failing disks, damaged files, simulated clusters, generated statements and writes.
+# Also what CI leaves out to save time.
 #
 #   tests/soak.sh [MINUTES]   about so many minutes (default 30), with seeds taken from the clock
-#   tests/soak.sh --brief     what CI runs: about three minutes, always with the same seeds
+#   tests/soak.sh --brief     what CI runs: about two minutes, always with the same seeds
 #
 # A failure prints its seed and the command that repeats it.
 set -euo pipefail
@@ -41,6 +42,22 @@ writes() (
     start_nodes 3 demo --dir "$work/cluster" && compare $(($1 + $2)) "$2" && exit $status
 )
 
+# The external clients and the test applications on three nodes. CI runs them on one, and installs what they need.
+applications() (
+  source tests/servers.sh
+  start_nodes 3 demo --dir "$work/cluster" || exit 1
+  if [ -d "${CONFORMANCE_SETS:-../shared}/clients" ]; then python3 tests/conformance.py clients "${addresses##*,}" || status=1; fi
+  tests/applications/run.py "${addresses%%,*}" || status=1
+  stop_nodes && exit $status
+)
+
+# The node tests that use files, sockets and timers in ways of their own, on the portable back end.
+without_io_uring() {
+  tests/seccomp.py cargo test --workspace --profile checked --test node -- backup:: certificates:: cluster:: driver:: faults:: \
+    full_disk:: http:: io_backend:: kill:: large_queries:: library:: library_calls:: loads:: pipelines:: protocol:: start:: \
+    storage:: unread::
+}
+
 case "${1:-30}" in
   --brief)
     DISTDB_CRASH_SECONDS=40 DISTDB_CRASH_POINTS=2000 DISTDB_CRASH_POINTS_MIN=50 DISTDB_IO_ERRORS=200 DISTDB_DAMAGES=200 \
@@ -49,7 +66,7 @@ case "${1:-30}" in
       run crash -- cluster || status=1
     ;;
   *[!0-9]* | '' | 0*)
-    sed -n '2,7s/^# \?//p' "$0" >&2
+    sed -n '2,8s/^# \?//p' "$0" >&2
     exit 64
     ;;
   *)
@@ -69,6 +86,8 @@ case "${1:-30}" in
     # Up to 100 nodes and 64 cores. These take a fixed time.
     DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests spread_tests || status=1
     cargo test --workspace --profile checked --no-fail-fast -- $(grep -v '^#' tests/long.txt) || status=1
+    without_io_uring || status=1
+    applications || status=1
     ;;
 esac
 exit $status
