@@ -78,11 +78,11 @@ class Profile:
 
 
 def short(function: str) -> str:
-    return re.sub(r"distdb::|::\{\{closure\}\}", "", function)[:140]
+    return re.sub(r"distdb(_\w+)?::|::\{\{closure\}\}", "", function)[:140]
 
 
 def layer(function: str) -> str:
-    if found := re.search(r"distdb::(\w+)|(sqlparser|glommio|flume|quinn|prost|lz4)", function):
+    if found := re.search(r"distdb(?:_\w+)?::(\w+)|(sqlparser|glommio|flume|quinn|prost|lz4)", function):
         return found[1] or found[2]
     if re.match(r"_?mi_|.*__rust_\w*alloc", function):
         return "allocator"
