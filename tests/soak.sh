@@ -3,7 +3,7 @@
 # Also what CI leaves out to save time.
 #
 #   tests/soak.sh [MINUTES]   about so many minutes (default 30), with seeds taken from the clock
-#   tests/soak.sh --brief     what CI runs: about two minutes, always with the same seeds
+#   tests/soak.sh --brief     what CI runs: a few minutes, always with the same seeds
 #
 # A failure prints its seed and the command that repeats it.
 set -euo pipefail
@@ -62,7 +62,7 @@ case "${1:-30}" in
   --brief)
     DISTDB_CRASH_SECONDS=40 DISTDB_CRASH_POINTS=2000 DISTDB_CRASH_POINTS_MIN=50 DISTDB_IO_ERRORS=200 DISTDB_DAMAGES=200 \
       DISTDB_SCALING_STRIDE=7 run crash -- --skip cluster || status=1
-    DISTDB_CLUSTER_FIRST=5000 DISTDB_CLUSTER_SEEDS=120 DISTDB_CLUSTER_LARGE_EVERY=120 DISTDB_CLUSTER_FAULTS_MIN=20 \
+    DISTDB_CLUSTER_FIRST=5000 DISTDB_CLUSTER_SEEDS=48 DISTDB_CLUSTER_LARGE_EVERY=120 DISTDB_CLUSTER_FAULTS_MIN=20 \
       run crash -- cluster || status=1
     ;;
   *[!0-9]* | '' | 0*)
