@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Upgrades a cluster of three nodes one by one under writes, and reads back every acknowledged row.
 
-    tests/upgrade.py OLD_DISTDB NEW_DISTDB [--first-port 14000] [--keep]
+    tests/upgrade.py OLD_DISTDB NEW_DISTDB [--same-features] [--first-port 14000] [--keep]
 
-The old build must have format 2 or later, and lack a feature of the new one. The script needs psql, and takes 30 ports on
-127.0.0.1. Exit status 0: the mixed cluster served writes at every step, one node could go back, the features were enabled
-only at the end, the old build was refused afterwards, and no row was lost.
+The old build must have format 2 or later. The script needs psql, and takes 30 ports on 127.0.0.1. Exit status 0: the mixed
+cluster served writes at every step, one node could go back, new features were enabled only at the end, the old build was
+refused afterwards, and no row was lost. With --same-features, the old build must instead still serve afterwards.
 """
 
 import argparse
@@ -203,7 +203,7 @@ def accepted_recent_sql(node: Node) -> list[bool]:
     return [node.sql(statement) is not None for statement in statements]
 
 
-def upgrade(cluster: Cluster, old: str, new: str) -> None:
+def upgrade(cluster: Cluster, old: str, new: str, has_same_features: bool) -> None:
     first, second, third = cluster.nodes
     cluster.bootstrap(old)
     before = first.features()
@@ -216,6 +216,18 @@ def upgrade(cluster: Cluster, old: str, new: str) -> None:
         check(not any(accepted_recent_sql(first)), "newer SQL was accepted beside an old node")
     subprocess.run([new, "node", "list", "--http-port", str(first.http_port)], check=True)
     cluster.restart(second, new)
+    if has_same_features:
+        cluster.restart(third, old)
+        check(first.features() == before, "the new build has enabled a feature")
+    else:
+        check_new_features(cluster, old, before)
+    cluster.restart(third, new)
+    cluster.check_rows()
+
+
+def check_new_features(cluster: Cluster, old: str, before: set[str]) -> None:
+    """Once all nodes are new, the cluster enables more features and refuses the old build on its third node."""
+    first, _, third = cluster.nodes
     wait_until("enabling the features", lambda: all(node.features() > before for node in cluster.nodes))
     print("enabled:", ", ".join(sorted(first.features() - before)))
     check(all(accepted_recent_sql(first)), "newer SQL was refused after the upgrade")
@@ -226,20 +238,19 @@ def upgrade(cluster: Cluster, old: str, new: str) -> None:
     for writer in cluster.writers[:2]:
         writer.wait_for_more()
     check(third.sql("SELECT count(*) FROM of_raft") is None, "the old build serves after the upgrade")
-    cluster.restart(third, new)
-    cluster.check_rows()
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("old")
     parser.add_argument("new")
+    parser.add_argument("--same-features", action="store_true", help="the new build adds no cluster feature")
     parser.add_argument("--first-port", type=int, default=14000)
     parser.add_argument("--keep", action="store_true", help="keep the data and the logs")
     arguments = parser.parse_args()
     cluster = Cluster(Path(tempfile.mkdtemp(prefix="distdb-upgrade-")), arguments.first_port)
     try:
-        upgrade(cluster, arguments.old, arguments.new)
+        upgrade(cluster, arguments.old, arguments.new, arguments.same_features)
     except (Failure, subprocess.SubprocessError) as failure:
         print(f"FAILED: {failure}; the logs are in {cluster.folder}", file=sys.stderr)
         return 1
