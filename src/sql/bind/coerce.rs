@@ -276,14 +276,20 @@ impl Binder<'_> {
 /// Gives a converted value exactly the type `to`, for a place that goes on to use the type. It keeps its collation.
 pub(super) fn relabelled(value: Expr, to: DataType) -> Expr {
     let from = value.data_type();
-    // The modifiers of these describe the representation, and limit no value.
-    let is_exempt = from.kind.is_row() || from.kind == TypeKind::Jsonb || from.is_vector();
-    if is_exempt || !is_relabel(from, to) || same_type(from, to) && from.shown_modifier() == to.shown_modifier() {
+    if !modifier_limits_values(from)
+        || !is_relabel(from, to)
+        || same_type(from, to) && from.shown_modifier() == to.shown_modifier()
+    {
         return value;
     }
     let collation = from.collation().or((from.kind == TypeKind::Name).then_some(Collation::C));
     let to = collation.and_then(|collation| to.with_collation(collation)).unwrap_or(to);
     Expr::Cast { operand: Box::new(value), to, explicit: false }
+}
+
+/// False for the types whose modifier only describes their representation.
+pub(super) fn modifier_limits_values(data_type: DataType) -> bool {
+    !(data_type.kind.is_row() || data_type.kind == TypeKind::Jsonb || data_type.is_vector())
 }
 
 /// The value within an implicit cast that changes only its type.

@@ -5,6 +5,7 @@
 
 use super::{
     Binder, Query,
+    coerce::modifier_limits_values,
     collation::{require_equality, without_length},
     errors::no_common_type,
     size::check_depth,
@@ -288,8 +289,7 @@ fn aggregate(function: AggregateFunction, arguments: Vec<Expr>) -> Aggregate {
 fn with_common_lengths(append: Logical, common: &[DataType]) -> Logical {
     let (mut types, mut is_changed) = (append.types(), false);
     for (own, common) in types.iter_mut().zip(common) {
-        let is_limited =
-            own.shown_modifier() != -1 && !own.kind.is_row() && own.kind != TypeKind::Jsonb && !own.is_vector();
+        let is_limited = own.shown_modifier() != -1 && modifier_limits_values(*own);
         if is_limited && common.shown_modifier() == -1 {
             (*own, is_changed) = (without_length(*own), true);
         }
