@@ -103,7 +103,8 @@ fn named_by<'p>(programs: impl Iterator<Item = &'p RowProgram>) -> Vec<usize> {
     numbers
 }
 
-/// The places of the steps among some subplans and those that they read. A change runs what it reads itself.
+/// The places of the steps among some subplans and those that they read, in the order in which they run.
+/// A change runs what it reads itself.
 fn reached(mut pending: Vec<usize>, steps: &[PreludeStep], reads: &[Vec<usize>]) -> Vec<usize> {
     let (mut seen, mut places) = (BTreeSet::new(), BTreeSet::new());
     while let Some(number) = pending.pop() {
@@ -114,5 +115,6 @@ fn reached(mut pending: Vec<usize>, steps: &[PreludeStep], reads: &[Vec<usize>])
             pending.extend(reads.get(number).into_iter().flatten());
         }
     }
-    places.into_iter().collect()
+    let (leading, others): (Vec<usize>, _) = places.into_iter().partition(|place| steps[*place].subplan.is_leading);
+    [leading, others].concat()
 }

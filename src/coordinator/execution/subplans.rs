@@ -44,31 +44,34 @@ pub async fn statement_context(
     if let Some(catalog) = sized {
         Arc::make_mut(&mut Arc::make_mut(&mut context).session).catalog = Arc::new(catalog);
     }
+    if !statement.subplans.is_empty() {
+        // Boxed: it holds a whole query, and most statements have no subquery.
+        boxed(add_subplans(execution, statement, &mut context)).await?;
+    }
+    Ok(context)
+}
+
+/// Gives a context the values of the subplans that run before their statement, and the plans of those that run later.
+async fn add_subplans(execution: &mut Execution<'_>, statement: &Statement, context: &mut Arc<Context>) -> Result<()> {
     let runs_later = |subplan: &Subplan| {
         matches!(subplan.runs, SubplanRuns::PerRow | SubplanRuns::WhenNeeded | SubplanRuns::WhenRead)
     };
     if statement.subplans.iter().any(runs_later) {
         // Fixes the snapshot now, also for a point read, which would need none by itself.
         execution.statement_view();
-        Arc::make_mut(&mut context).correlated = Some(statement.subplans.clone());
+        Arc::make_mut(context).correlated = Some(statement.subplans.clone());
     }
-    for (number, subplan) in statement.subplans.iter().enumerate() {
-        let value = match subplan.runs {
-            // Boxed: it holds a whole query, and most statements have no subquery.
-            SubplanRuns::Once => {
+    Arc::make_mut(context).subplans.resize(statement.subplans.len(), Value::Null);
+    for is_leading in [true, false] {
+        for (number, subplan) in statement.subplans.iter().enumerate() {
+            if subplan.runs == SubplanRuns::Once && subplan.is_leading == is_leading {
                 let view = execution.statement_view();
-                boxed(run_early(execution, number, subplan, &mut context, view)).await?
+                let value = run_early(execution, number, subplan, context, view).await?;
+                Arc::make_mut(context).subplans[number] = value;
             }
-            SubplanRuns::WhenNeeded
-            | SubplanRuns::Before(_)
-            | SubplanRuns::WhenRead
-            | SubplanRuns::PerRow
-            | SubplanRuns::Slot
-            | SubplanRuns::Never => Value::Null,
-        };
-        Arc::make_mut(&mut context).subplans.push(value);
+        }
     }
-    Ok(context)
+    Ok(())
 }
 
 /// Serves the host call for the value of a subquery.

@@ -23,7 +23,7 @@ pub struct WritePlan {
     pub prelude: Arc<[PreludeStep]>,
 }
 
-/// The steps of the prelude that one part of a statement reads, by their ascending places in it.
+/// The steps of the prelude that one part of a statement reads, by their places in it, in the order in which they run.
 #[derive(Clone, Debug, Default)]
 pub struct Needs {
     /// The subqueries of its input and of its policies.

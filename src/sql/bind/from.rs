@@ -8,6 +8,7 @@ use super::{
     relation::Name,
     row_identity::with_row_identity,
     scope::{Namespace, ScopeColumn, plain},
+    setting_source,
     size::{count_implied, too_complex},
     trace::UNNAMED_SUBQUERY,
     view::Stored,
@@ -81,7 +82,8 @@ impl Binder<'_> {
         if !matches!(factor, Factor::Join(_)) {
             self.count_relation()?;
         }
-        let (source, span) = match factor {
+        let (first_subplan, volatile_calls) = (self.subplans.len(), self.volatile_calls);
+        let (mut source, span) = match factor {
             Factor::Table(name, None) => (self.named(name, alias)?, name.span()),
             Factor::Table(name, Some(sample)) => {
                 let (plan, namespace) = self.named(name, alias)?;
@@ -122,6 +124,10 @@ impl Binder<'_> {
             }
         };
         count_implied(self.context, source.1.columns.len())?;
+        // Within a subquery of an expression, the item runs only if that subquery does.
+        if base == 0 && self.volatile_calls > volatile_calls {
+            source.0 = setting_source::hoisted(self, source.0, first_subplan);
+        }
         Ok((source, span))
     }
 

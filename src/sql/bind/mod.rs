@@ -84,6 +84,7 @@ pub(crate) mod select_state;
 pub(crate) mod sequence;
 pub(crate) mod set_calls;
 mod set_operation;
+pub(super) mod setting_source;
 mod share;
 mod size;
 mod special;

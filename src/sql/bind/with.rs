@@ -199,6 +199,16 @@ impl Binder<'_> {
         Logical::Generate { generator: Generator::Rows(rows), types }
     }
 
+    /// The same for a volatile plan that names nothing around it, as if it were defined at the top of the statement.
+    pub(super) fn volatile_cte(&mut self, plan: Logical, first_subplan: usize) -> Logical {
+        let rows = self.unnamed_cte(plan, first_subplan, false);
+        if let Some(cte) = self.with.all.last_mut() {
+            (cte.is_volatile, cte.depth) = (true, 0);
+            self.subplans[cte.number].is_volatile = true;
+        }
+        rows
+    }
+
     /// A use of the WITH query that [`With::find`] gave: its rows, its columns, and those that `*` does not show.
     pub(super) fn cte_rows(
         &mut self,

@@ -128,7 +128,7 @@ pub fn subplans(
         statistics.note_subplan_rows(number, estimate.rows);
         let batched =
             candidate.and_then(|(copy, used)| batched::plan(copy, Some(kind), used, (&plan, &estimate), statistics));
-        Subplan { plan, kind, runs, is_volatile, estimate, batched }
+        Subplan { plan, kind, runs, is_leading: false, is_volatile, estimate, batched }
     };
     subplans.into_iter().enumerate().map(planned).collect()
 }

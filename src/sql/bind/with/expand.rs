@@ -10,12 +10,14 @@ use crate::{
     base::{fiber, limits},
     error::Result,
     sql::{
-        bind::size::{too_complex, too_deep},
+        bind::{
+            setting_source::is_setting_source,
+            size::{too_complex, too_deep},
+        },
         expr::Expr,
         plan::{
             Generator, SubplanKind, SubplanRuns,
-            coordinated::Operation,
-            expressions::{columns, setting_changes, walk},
+            expressions::{columns, walk},
             logical::{BoundSubplan, Logical},
         },
     },
@@ -94,16 +96,6 @@ fn used_by(plan: &Logical) -> Option<usize> {
     }
 }
 
-/// Whether it is `SELECT set_config(…)` without FROM. That runs before its statement, so that the order of joins does not matter.
-fn only_sets_settings(plan: &Logical) -> bool {
-    let is_one_row = |operator: &Logical| match operator {
-        Logical::Values { rows, .. } => rows.len() == 1,
-        Logical::Sequential { operation, .. } => !matches!(**operation, Operation::SetFunctions(_)),
-        other => other.inputs().len() == 1,
-    };
-    plan.operators().all(|(operator, _)| is_one_row(operator)) && plan.any_expression(&|expr| setting_changes(expr) > 0)
-}
-
 struct Expansion<'a> {
     subplans: &'a mut [BoundSubplan],
     /// By subplan.
@@ -144,7 +136,7 @@ impl Expansion<'_> {
                 || (cte.is_volatile
                     && uses == 1
                     && cte.depth == 0
-                    && only_sets_settings(&self.subplans[cte.number].plan))
+                    && is_setting_source(&self.subplans[cte.number].plan))
                 || (uses > 1 && cte.is_worth_sharing)
                 || (uses > 1 && size.relations.saturating_mul(uses) > limits::CTE_COPIED_RELATIONS_MAX)
                 || size.depth > limits::CTE_INLINED_DEPTH_MAX);
