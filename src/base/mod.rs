@@ -24,6 +24,7 @@ pub mod lock_mode;
 pub mod locking;
 pub mod merge;
 pub mod modes;
+pub mod msgpack;
 pub mod numeric;
 pub mod pack;
 pub mod password;

@@ -91,11 +91,12 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
     /// the number of changes and not on the size.
     pub fn unshared<'a>(&'a self, other: &'a Self) -> [BTreeMap<&'a K, &'a V>; 2] {
         let mut levels = [vec![&*self.root], vec![&*other.root]];
+        let address = |node: &Node<K, V>| std::ptr::from_ref(node).addr();
         loop {
-            let addresses = |nodes: &Vec<&Node<K, V>>| nodes.iter().map(|node| std::ptr::from_ref(*node)).collect();
-            let [first, second]: [BTreeSet<*const Node<K, V>>; 2] = levels.each_ref().map(addresses);
-            levels[0].retain(|node| !second.contains(&std::ptr::from_ref(*node)));
-            levels[1].retain(|node| !first.contains(&std::ptr::from_ref(*node)));
+            let addresses = |nodes: &Vec<&Node<K, V>>| nodes.iter().map(|node| address(node)).collect();
+            let [first, second]: [BTreeSet<usize>; 2] = levels.each_ref().map(addresses);
+            levels[0].retain(|node| !second.contains(&address(node)));
+            levels[1].retain(|node| !first.contains(&address(node)));
             // Only nodes of the same height can be shared, so the taller side descends first.
             let heights = levels.each_ref().map(|nodes| nodes.first().map_or(0, |node| node.height()));
             let tallest = heights[0].max(heights[1]);

@@ -15,7 +15,7 @@ use super::{Catalog, ReplicationMode, SYSTEM_STORAGE, Table};
 use crate::{
     base::{
         ids::{DatabaseId, IndexId, PartitionId, StorageId, TabletId},
-        key,
+        key, msgpack,
         time::Timestamp,
         types::{DataType, EnumLabel, RowField, TypeCatalog},
     },
@@ -98,14 +98,12 @@ impl RetiredStorage {
 
     /// The value of its row.
     pub fn encode(&self) -> Result<Vec<u8>> {
-        rmp_serde::to_vec_named(self)
-            .map_err(|cause| Error::internal("a retired storage cannot be encoded").with_cause(cause))
+        msgpack::encode(self).map_err(|cause| Error::internal("a retired storage cannot be encoded").with_cause(cause))
     }
 
     /// Reads the value of a row.
     pub fn decode(bytes: &[u8]) -> Result<RetiredStorage> {
-        rmp_serde::from_slice(bytes)
-            .map_err(|cause| Error::corrupt("a retired storage cannot be decoded").with_cause(cause))
+        msgpack::decode(bytes).map_err(|cause| Error::corrupt("a retired storage cannot be decoded").with_cause(cause))
     }
 }
 

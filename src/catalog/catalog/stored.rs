@@ -8,7 +8,7 @@ use super::{Catalog, Database, Keyspace, SYSTEM_STORAGE, Schema, Table, TableSta
 use crate::{
     base::{
         ids::{DatabaseId, IndexId, KeyspaceId, PartitionId, RoleId, SchemaId, TableId},
-        key,
+        key, msgpack,
     },
     error::{Error, Result},
 };
@@ -170,11 +170,11 @@ fn row_key(kind: Kind, id: u32) -> Vec<u8> {
 }
 
 fn encode<T: Serialize>(object: &T) -> Result<Vec<u8>> {
-    rmp_serde::to_vec_named(object).map_err(|cause| Error::internal("catalog row cannot be encoded").with_cause(cause))
+    msgpack::encode(object).map_err(|cause| Error::internal("catalog row cannot be encoded").with_cause(cause))
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    rmp_serde::from_slice(bytes).map_err(|cause| Error::corrupt(format!("catalog row cannot be decoded: {cause}")))
+    msgpack::decode(bytes).map_err(|cause| Error::corrupt(format!("catalog row cannot be decoded: {cause}")))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@
 pub mod cancel;
 mod change;
 pub mod detector;
+pub mod encoding;
 pub mod failover;
 mod founding;
 mod jobs;

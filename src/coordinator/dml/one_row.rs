@@ -23,7 +23,7 @@ use crate::{
     rpc::calls::{BufferWrites, CommitOne, CommitResult, TryWrites},
     sql::{
         expr::{Context, Expr, constant},
-        plan::{Body, Node, Statement},
+        plan::{Body, Insert, Node, Statement, write::WritePlan},
         program::InsertProgram,
     },
     txn::{Expected, TableUse, TableUses},
@@ -228,11 +228,11 @@ async fn insert_by_plan(
     let live = row.into_iter().zip(&table.columns).filter(|(_, column)| !column.dropped);
     let row = Vec::from_iter(live.map(|(value, column)| Expr::Literal { value, data_type: column.data_type }));
     let input = Node::Values { types: row.iter().map(Expr::data_type).collect(), rows: vec![row] };
-    let mut body = execution.connection.preemptible().run(|| Ok(statement.body.clone())).await?;
-    match &mut body {
-        Body::Insert(plan) => plan.input = input,
-        Body::Write(plan) => plan.input = input,
-        _ => return Err(Error::internal("the program of an INSERT belongs to another statement")),
-    }
+    let with_input = || match &statement.body {
+        Body::Insert(plan) => Ok(Body::Insert(Insert { input, ..plan.clone() })),
+        Body::Write(plan) => Ok(Body::Write(Box::new(WritePlan { input, ..(**plan).clone() }))),
+        _ => Err(Error::internal("the program of an INSERT belongs to another statement")),
+    };
+    let body = execution.connection.preemptible().run(with_input).await?;
     run_change(execution, &body, context).await
 }

@@ -245,7 +245,7 @@ impl Execution<'_> {
     pub async fn next_batch(&mut self, query: &mut Query) -> Result<Option<Batch>> {
         let core = self.connection.core.clone();
         let interrupted = query.visibility.enter(self, query.snapshot.as_ref());
-        let batch = host::drive(self, std::pin::pin!(query.next(&core))).await;
+        let batch = host::drive(self, std::pin::pin!(boxed(query.next(&core)))).await;
         interrupted.resume(self);
         batch
     }

@@ -10,6 +10,7 @@ use crate::{
         ids::{Seat, ShardId, TableId},
         key,
         lock_mode::LockMode,
+        msgpack,
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -294,7 +295,7 @@ pub async fn value_at(shard: &Shard, sequence: &Sequence, snapshot: Timestamp) -
 
 fn decode(sequence: &Sequence, row: Option<Vec<u8>>) -> Result<Counter> {
     let Some(bytes) = row else { return Ok(Counter::initial(sequence)) };
-    rmp_serde::from_slice(&bytes)
+    msgpack::decode(&bytes)
         .map_err(|cause| Error::corrupt(format!("sequence \"{}\" cannot be decoded: {cause}", sequence.name)))
 }
 
@@ -304,7 +305,7 @@ pub(super) async fn write(
     sequence: &Sequence,
     counter: &Counter,
 ) -> Result<()> {
-    let bytes = rmp_serde::to_vec_named(counter);
+    let bytes = msgpack::encode(counter);
     let bytes = bytes.map_err(|cause| Error::internal("a sequence cannot be encoded").with_cause(cause))?;
     let mut batch = WriteBatch::new(transaction.catalog(), Vec::new());
     batch.push(Write { key: Counter::key(sequence.counter()), kind: WriteKind::Put(bytes) })?;

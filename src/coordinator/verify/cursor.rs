@@ -6,7 +6,7 @@ use super::{Finding, Selection, finding::qualified_name, gaps::Gaps, skipped};
 use crate::{
     base::{
         ids::{IndexId, PartitionId, StorageId, TableId, TabletId},
-        key,
+        key, msgpack,
         position::Intervals,
         sqlstate::SqlState,
     },
@@ -86,14 +86,14 @@ fn parts_of(table: &Table) -> impl Iterator<Item = IndexId> {
 
 impl Cursor {
     pub fn decode(text: &str) -> Result<Cursor> {
-        STANDARD.decode(text).ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).ok_or_else(|| {
+        STANDARD.decode(text).ok().and_then(|bytes| msgpack::decode(&bytes).ok()).ok_or_else(|| {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, "the cursor is not valid")
                 .with_hint("Give the cursor of the last answer, or none to begin.")
         })
     }
 
     pub fn encode(&self) -> Result<String> {
-        let bytes = rmp_serde::to_vec_named(self);
+        let bytes = msgpack::encode(self);
         Ok(STANDARD.encode(bytes.map_err(|cause| Error::internal("a cursor cannot be encoded").with_cause(cause))?))
     }
 

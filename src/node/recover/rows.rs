@@ -9,7 +9,7 @@ use super::{
 use crate::{
     base::{
         ids::{IndexId, StorageId, TableId},
-        key, merge,
+        key, merge, msgpack,
         row::RowReader,
         time::Timestamp,
     },
@@ -238,7 +238,7 @@ impl Writer<'_> {
         }
         for sequence in new.sequences() {
             let key = Counter::key(sequence.counter());
-            let stored = self.plan.system.0.get(&key).map(|row| rmp_serde::from_slice::<Counter>(row)).transpose();
+            let stored = self.plan.system.0.get(&key).map(|row| msgpack::decode::<Counter>(row)).transpose();
             let stored =
                 stored.map_err(|cause| Error::corrupt(format!("a sequence's counter cannot be decoded: {cause}")))?;
             let mut counter = stored.unwrap_or_else(|| Counter::initial(sequence));
@@ -249,7 +249,7 @@ impl Writer<'_> {
                 counter = advanced_counter(sequence, &counter, used.into_iter().flatten());
             }
             notes.add("sequence", format!("{} moves from {before} to {}", sequence.name, counter.value.last_value));
-            let row = rmp_serde::to_vec_named(&counter);
+            let row = msgpack::encode(&counter);
             let row =
                 row.map_err(|cause| Error::internal("a sequence's counter cannot be encoded").with_cause(cause))?;
             self.write(&key, &row).await?;

@@ -7,7 +7,7 @@ use crate::{
         self, CLUSTER_SYSTEM_TABLET, SYSTEM_KEYSPACE, SYSTEM_PREFIX, sequence_blocks::Counter,
         temporary_rows::StorageBlock,
     },
-    cluster::Topology,
+    cluster::{Topology, encoding},
     error::{Error, Result},
 };
 use std::collections::BTreeMap;
@@ -28,8 +28,7 @@ impl SystemRows {
 
     /// The stored topology. A single node has one only once a setting was changed.
     pub fn topology(&self) -> Result<Option<Topology>> {
-        let decoded = self.0.get(&topology::row_key()).map(|row| rmp_serde::from_slice(row)).transpose();
-        decoded.map_err(|cause| Error::corrupt(format!("the topology cannot be decoded: {cause}")))
+        self.0.get(&topology::row_key()).map(|row| encoding::from_row(row)).transpose()
     }
 
     /// The catalog that the rows make up.
@@ -49,9 +48,7 @@ impl SystemRows {
         let rows = catalog::differences(None, &catalog)?.into_iter();
         let mut rows: BTreeMap<_, _> = rows.filter_map(|(key, value)| Some((key, value?))).collect();
         rows.extend(self.0.clone().into_iter().filter(|(key, _)| is_copied(key)));
-        let row = rmp_serde::to_vec_named(cluster);
-        let row = row.map_err(|cause| Error::internal("the topology cannot be encoded").with_cause(cause))?;
-        rows.insert(topology::row_key(), row);
+        rows.insert(topology::row_key(), encoding::to_row(cluster)?);
         // The node's clock may be ahead of the wall clock. Commit timestamps and hidden row ids must go on from it.
         rows.insert(oracle::reservation_key(), (clock.millis() + 1).to_be_bytes().to_vec());
         Ok(SystemRows(rows))

@@ -19,7 +19,7 @@ use crate::{
         write::{Write, WriteKind},
     },
     catalog::{SYSTEM_STORAGE, control_rows},
-    cluster::{Change, Topology},
+    cluster::{Change, Topology, encoding},
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
     rpc::{Heartbeat, Router, calls},
@@ -79,8 +79,7 @@ impl TopologyStore {
         let Some(row) = row else { return Ok(self.router.topology()) };
         let mut decoded = self.decoded.borrow_mut();
         if decoded.0 != row {
-            let stored = rmp_serde::from_slice(&row);
-            let stored = stored.map_err(|cause| Error::corrupt(format!("the topology cannot be decoded: {cause}")))?;
+            let stored = encoding::from_row(&row)?;
             *decoded = (row, Arc::new(self.router.topology().restored(stored)));
         }
         Ok(decoded.1.clone())
@@ -173,8 +172,7 @@ impl TopologyStore {
             {
                 removal::await_hints(self, node, name).await?;
             }
-            let row = rmp_serde::to_vec_named(&after)
-                .map_err(|cause| Error::internal("the topology cannot be encoded").with_cause(cause))?;
+            let row = encoding::to_row(&after)?;
             let write = Write { key: row_key(), kind: WriteKind::Put(row) };
             match system.transactions.commit_one(at, vec![write], &[]).await.map_err(|failure| system.error(failure)) {
                 Ok(Whole::Committed(_)) => {

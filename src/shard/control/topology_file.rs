@@ -4,7 +4,7 @@
 //! block.
 
 use crate::{
-    cluster::Topology,
+    cluster::{Topology, encoding},
     env::Env,
     error::{Error, Result},
 };
@@ -30,13 +30,13 @@ pub fn decode(bytes: &[u8]) -> Option<Topology> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (checksum, json) = text.trim_end_matches('\0').split_once('\n')?;
     let is_whole = u64::from_str_radix(checksum, 16) == Ok(xxh3_64(json.as_bytes()));
-    serde_json::from_str(json).ok().filter(|_| is_whole)
+    encoding::from_json(json).ok().filter(|_| is_whole)
 }
 
 /// Replaces what was kept, durably.
 pub async fn write(env: &Env, folder: &Path, topology: &Topology) -> Result<()> {
     let doing = |error| Error::io(format!("cannot write {}", folder.join(FILE).display()), error);
-    let json = serde_json::to_string(topology).map_err(|error| doing(error.into()))?;
+    let json = encoding::to_json(topology).map_err(|error| doing(error.into()))?;
     let text = format!("{:016x}\n{json}", xxh3_64(json.as_bytes()));
     env.replace_file(folder, FILE, text.as_bytes()).await.map_err(doing)
 }

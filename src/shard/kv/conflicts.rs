@@ -14,7 +14,7 @@ use crate::{
     base::{
         hash,
         ids::{IndexId, PartitionId, StorageId, TabletId},
-        key,
+        key, msgpack,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -48,11 +48,11 @@ pub struct Tally {
 
 impl Tally {
     fn decode(value: &[u8]) -> Result<Tally> {
-        rmp_serde::from_slice(value).map_err(|_| Error::corrupt("the conflict count of a table cannot be decoded"))
+        msgpack::decode(value).map_err(|_| Error::corrupt("the conflict count of a table cannot be decoded"))
     }
 
     fn encode(&self) -> Result<Vec<u8>> {
-        rmp_serde::to_vec_named(self).map_err(|_| Error::internal("the conflict count of a table cannot be encoded"))
+        msgpack::encode(self).map_err(|_| Error::internal("the conflict count of a table cannot be encoded"))
     }
 }
 

@@ -10,7 +10,7 @@
 use crate::{
     base::{
         ids::{KeyspaceId, PartitionId, TabletId},
-        key,
+        key, msgpack,
         position::Intervals,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -235,16 +235,16 @@ impl Ownership {
 
     /// The write that stores this row.
     pub fn to_write(&self) -> Result<Write> {
-        let row = rmp_serde::to_vec_named(self);
+        let row = msgpack::encode(self);
         let row =
             row.map_err(|cause| Error::internal("a tablet's ownership row cannot be encoded").with_cause(cause))?;
         Ok(Write { key: row_key(), kind: WriteKind::Put(row) })
     }
 
     pub(super) fn from_row(row: &[u8], at: Timestamp) -> Result<Ownership> {
-        let mut ownership = match rmp_serde::from_slice::<Ownership>(row) {
+        let mut ownership = match msgpack::decode::<Ownership>(row) {
             Ok(ownership) => ownership,
-            Err(cause) => rmp_serde::from_slice::<BucketOwnership>(row)
+            Err(cause) => msgpack::decode::<BucketOwnership>(row)
                 .map_err(|_| Error::corrupt(format!("a tablet's ownership row cannot be decoded: {cause}")))?
                 .upgrade(at),
         };
@@ -360,7 +360,7 @@ mod tests {
         let term = |partition, from, until| serde_json::json!({ "partition": partition, "from": from, "until": until });
         let terms = [term(0, 0, u64::MAX), term(4, 0, 1), term(5, 20, u64::MAX)];
         let row = serde_json::json!({ "terms": terms, "closed": [], "littered": [4], "courier": null, "since": 20 });
-        let ownership = Ownership::from_row(&rmp_serde::to_vec_named(&row).unwrap(), Timestamp(30)).unwrap();
+        let ownership = Ownership::from_row(&msgpack::encode(&row).unwrap(), Timestamp(30)).unwrap();
         let [zero, four, five] = [0, 4, 5].map(|bucket| Intervals::bucket(PartitionId(bucket)));
         assert_eq!(owned_at(&ownership, 19), Some(zero.union(&four)));
         assert_eq!(owned_at(&ownership, 29), Some(zero.union(&four).union(&five)));

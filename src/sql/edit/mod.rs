@@ -39,10 +39,10 @@ use crate::{
     error::{Error, Result},
 };
 use sqlparser::ast;
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 /// A statement that only edits the catalog.
-pub trait CatalogEdit: fmt::Debug + Send + Sync {
+pub trait CatalogEdit: Send + Sync {
     /// The command tag.
     fn tag(&self) -> &'static str;
 

@@ -50,7 +50,7 @@ pub(super) fn clauses(reader: &mut Reader<'_, '_>) -> Result<SequenceClauses> {
 /// Reads one option; false if none follows.
 pub(super) fn clause(reader: &mut Reader<'_, '_>, all: &mut SequenceClauses) -> Result<bool> {
     if reader.accept("as") {
-        once(&mut all.data_type, reader.data_type()?)
+        once(&mut all.data_type, reader.data_type()?.into())
     } else if reader.accept("increment") {
         reader.accept("by");
         once(&mut all.increment, reader.integer()?)

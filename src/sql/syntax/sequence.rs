@@ -2,6 +2,7 @@
 
 use super::name::QualifiedName;
 use sqlparser::ast;
+use std::sync::Arc;
 
 /// CREATE SEQUENCE.
 #[derive(Debug)]
@@ -23,7 +24,8 @@ pub struct AlterSequence {
 /// The options of a sequence as written. The inner `None` is NO MINVALUE, NO MAXVALUE, RESTART without a value, or OWNED BY NONE.
 #[derive(Clone, Debug, Default)]
 pub struct SequenceClauses {
-    pub data_type: Option<ast::DataType>,
+    /// Shared, because a crate that clones a part of the syntax tree compiles `Clone` for all of it.
+    pub data_type: Option<Arc<ast::DataType>>,
     pub increment: Option<i64>,
     pub min: Option<Option<i64>>,
     pub max: Option<Option<i64>>,

@@ -6,6 +6,7 @@
 //! long as the device may touch it.
 
 use super::{glommio as real, memory::Memory, sim};
+use crate::base::boxed::boxed;
 use std::{
     io,
     ops::{Deref, DerefMut},
@@ -81,7 +82,7 @@ impl File {
     pub async fn read_at(&self, offset: u64, len: usize) -> io::Result<Buffer> {
         check_alignment(offset, len)?;
         match &self.0 {
-            Inner::Glommio(file) => file.read_at(offset, len).await,
+            Inner::Glommio(file) => boxed(file.read_at(offset, len)).await,
             Inner::Sim(file) => file.read_at(offset, len).await,
         }
     }

@@ -54,7 +54,7 @@ pub use peer::{FramePort, PeerSocket, QuicOptions};
 pub use task::Task;
 pub use tasks::Tasks;
 
-use crate::base::fiber;
+use crate::base::{boxed::boxed, fiber};
 use std::{future::Future, io, net::SocketAddr, path::Path, time::Duration};
 
 /// What a task is for. Each class has its own queue on a core; when the core is busy its time is divided by shares.
@@ -219,7 +219,7 @@ impl Env {
     #[inline(always)]
     pub fn spawn<T: 'static>(&self, class: TaskClass, future: impl Future<Output = T> + 'static) -> Task<T> {
         // Inlined, so that the caller can build the future in its box instead of copying it there.
-        self.spawn_boxed(class, Box::pin(future))
+        self.spawn_boxed(class, boxed(future))
     }
 
     /// Compiled once for each kind of outcome: for each kind of future, tasks were a tenth of the whole program.
@@ -323,7 +323,7 @@ impl Env {
     /// Opens a file for direct I/O.
     pub async fn open(&self, path: &Path, options: OpenOptions) -> io::Result<File> {
         match self {
-            Env::Glommio(handle) => Ok(File::from_glommio(handle.open(path, options).await?)),
+            Env::Glommio(handle) => Ok(File::from_glommio(boxed(handle.open(path, options)).await?)),
             Env::Sim(handle) => Ok(File::from_sim(handle.open(path, options).await?)),
         }
     }
@@ -331,7 +331,7 @@ impl Env {
     /// Renames a file; durable after [`Env::sync_dir`].
     pub async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         match self {
-            Env::Glommio(handle) => handle.rename(from, to).await,
+            Env::Glommio(handle) => boxed(handle.rename(from, to)).await,
             Env::Sim(handle) => handle.rename(from, to).await,
         }
     }
@@ -339,7 +339,7 @@ impl Env {
     /// Removes a file; durable after [`Env::sync_dir`].
     pub async fn remove(&self, path: &Path) -> io::Result<()> {
         match self {
-            Env::Glommio(handle) => handle.remove(path).await,
+            Env::Glommio(handle) => boxed(handle.remove(path)).await,
             Env::Sim(handle) => handle.remove(path).await,
         }
     }
@@ -347,7 +347,7 @@ impl Env {
     /// Removes an empty folder.
     pub async fn remove_dir(&self, path: &Path) -> io::Result<()> {
         match self {
-            Env::Glommio(handle) => handle.remove_dir(path).await,
+            Env::Glommio(handle) => boxed(handle.remove_dir(path)).await,
             Env::Sim(handle) => handle.remove_dir(path).await,
         }
     }
@@ -355,7 +355,7 @@ impl Env {
     /// Creates a folder and its parents. Each new folder's parent is synced, so the folder itself is durable.
     pub async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         match self {
-            Env::Glommio(handle) => handle.create_dir_all(path).await,
+            Env::Glommio(handle) => boxed(handle.create_dir_all(path)).await,
             Env::Sim(handle) => handle.create_dir_all(path).await,
         }
     }
@@ -363,7 +363,7 @@ impl Env {
     /// The names in a folder, sorted.
     pub async fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         match self {
-            Env::Glommio(handle) => handle.list(directory).await,
+            Env::Glommio(handle) => boxed(handle.list(directory)).await,
             Env::Sim(handle) => handle.list(directory).await,
         }
     }
@@ -371,7 +371,7 @@ impl Env {
     /// The free bytes and the size of a folder's file system, if they are known.
     pub async fn disk_space(&self, directory: &Path) -> Option<(u64, u64)> {
         match self {
-            Env::Glommio(handle) => handle.disk_space(directory).await,
+            Env::Glommio(handle) => boxed(handle.disk_space(directory)).await,
             Env::Sim(handle) => handle.disk_space(),
         }
     }
@@ -379,7 +379,7 @@ impl Env {
     /// Makes creations, renames and removals in a folder durable.
     pub async fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         match self {
-            Env::Glommio(handle) => handle.sync_dir(directory).await,
+            Env::Glommio(handle) => boxed(handle.sync_dir(directory)).await,
             Env::Sim(handle) => handle.sync_dir(directory).await,
         }
     }
@@ -387,7 +387,7 @@ impl Env {
     /// The length of a file, or `None` where there is none.
     pub async fn file_len(&self, path: &Path) -> io::Result<Option<u64>> {
         match self {
-            Env::Glommio(handle) => handle.file_len(path).await,
+            Env::Glommio(handle) => boxed(handle.file_len(path)).await,
             Env::Sim(handle) => handle.file_len(path).await,
         }
     }

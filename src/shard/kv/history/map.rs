@@ -10,7 +10,7 @@
 use crate::{
     base::{
         ids::{IndexId, PartitionId, TabletId},
-        key,
+        key, msgpack,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -143,7 +143,7 @@ async fn last_where(
 }
 
 async fn read_row<T: DeserializeOwned>(reader: &mut Transaction, key: Vec<u8>) -> Result<Option<T>> {
-    let row = reader.get(key).await?.map(|row| rmp_serde::from_slice(&row)).transpose();
+    let row = reader.get(key).await?.map(|row| msgpack::decode(&row)).transpose();
     row.map_err(|cause| Error::corrupt("the time map cannot be decoded").with_cause(cause))
 }
 

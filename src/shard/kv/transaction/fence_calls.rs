@@ -6,6 +6,7 @@
 use super::{Fencing, all, by_core::Groups};
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{TableId, TabletId, TransactionId},
         sqlstate::SqlState,
@@ -40,14 +41,14 @@ impl FenceRequest<'_> {
     /// Returns when all tablets have the lock and no other writer is left. After an error the caller unlocks the table.
     pub async fn take(&self) -> Result<()> {
         if !self.fencing.yields {
-            return self.attempt(None).await.map(drop);
+            return boxed(self.attempt(None)).await.map(drop);
         }
         let FenceRequest { router, transaction, table, tablets, .. } = *self;
         let request = || calls::AwaitWriters { table, transaction, spares_key_share: self.fencing.spares_key_share };
         let mut patience = FIRST_PATIENCE;
         loop {
             all(tablets.iter().map(|&tablet| router.call(tablet, request())).collect()).await?;
-            if self.attempt(Some(patience)).await? {
+            if boxed(self.attempt(Some(patience))).await? {
                 return Ok(());
             }
             release(router, transaction, tablets, Some(table)).await?;

@@ -120,7 +120,22 @@ macro_rules! named {
     };
 }
 
-pub(super) use {choice, named, parts, record};
+/// The same for an `Arc` of a type whose codec a lower crate has compiled. For the `Arc`, serde would compile it again.
+macro_rules! named_in_arc {
+    ($($type:ty, $what:literal;)*) => {
+        $(impl Form for Arc<$type> {
+            fn write(&self, to: &mut Writer<'_>) {
+                to.named(&**self);
+            }
+
+            fn read(from: &mut Reader<'_>) -> Result<Arc<$type>> {
+                from.named($what).map(Arc::new)
+            }
+        })*
+    };
+}
+
+pub(super) use {choice, named, named_in_arc, parts, record};
 
 impl Form for bool {
     #[inline]

@@ -2,7 +2,7 @@
 
 use super::form::Form;
 use crate::{
-    base::{limits, sqlstate::SqlState},
+    base::{limits, msgpack, sqlstate::SqlState},
     catalog::Catalog,
     error::{Error, Result},
 };
@@ -131,9 +131,18 @@ impl<'a> Reader<'a> {
 
     /// What [`Writer::named`](super::writer::Writer::named) wrote.
     pub(super) fn named<T: serde::de::DeserializeOwned>(&mut self, what: &str) -> Result<T> {
+        self.named_with(what, msgpack::decode)
+    }
+
+    /// The same with a given decoder.
+    pub(super) fn named_with<T>(
+        &mut self,
+        what: &str,
+        decode: fn(&[u8]) -> std::result::Result<T, rmp_serde::decode::Error>,
+    ) -> Result<T> {
         let length = u32::from_le_bytes(self.array()?) as usize;
         let bytes = self.raw(length)?;
-        rmp_serde::from_slice(bytes).map_err(|cause| unknown(what).with_cause(cause))
+        decode(bytes).map_err(|cause| unknown(what).with_cause(cause))
     }
 
     /// What [`Writer::shared`](super::writer::Writer::shared) wrote.

@@ -1,7 +1,7 @@
 //! The forms of ids, times, packs of writes, and the placement of rows.
 
 use super::{
-    form::{Form, named},
+    form::{Form, named, named_in_arc},
     reader::{Reader, broken},
     writer::Writer,
 };
@@ -11,7 +11,7 @@ use crate::{
         pack::Pack,
         time::Timestamp,
     },
-    cluster::{Change, Topology},
+    cluster::{Change, Topology, encoding},
     error::Result,
     txn::Ownership,
 };
@@ -58,8 +58,20 @@ impl Form for crate::base::position::Intervals {
 }
 
 named! {
-    Arc<Topology>, "topology";
-    Change, "change of the topology";
     Ownership, "list of partitions";
-    Arc<crate::catalog::Keyspace>, "keyspace";
+}
+
+named_in_arc! {
+    Topology, "topology";
+    crate::catalog::Keyspace, "keyspace";
+}
+
+impl Form for Change {
+    fn write(&self, to: &mut Writer<'_>) {
+        to.named(self);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Change> {
+        from.named_with("change of the topology", encoding::decode_change)
+    }
 }

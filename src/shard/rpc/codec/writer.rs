@@ -2,7 +2,7 @@
 
 use super::{context::CatalogForm, form::Form};
 use crate::{
-    base::limits,
+    base::{limits, msgpack},
     catalog::Catalog,
     error::{Error, Result},
 };
@@ -111,7 +111,7 @@ impl<'a> Writer<'a> {
     pub(super) fn named(&mut self, value: &impl serde::Serialize) {
         let start = self.out.len();
         self.out.extend_from_slice(&[0; 4]);
-        if let Err(cause) = rmp_serde::encode::write_named(&mut *self.out, value) {
+        if let Err(cause) = msgpack::append(self.out, value) {
             self.refuse(Error::internal("a part of a message cannot be encoded").with_cause(cause));
         }
         let length = (self.out.len() - start - 4) as u32;

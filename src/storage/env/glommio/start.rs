@@ -9,6 +9,7 @@ use super::{
     },
     Handle, dma, executor, fatal, kick,
 };
+use crate::base::boxed::{Boxed, boxed};
 use futures_lite::FutureExt;
 use glommio::{LocalExecutorBuilder, Placement};
 use std::{future::Future, io, os::fd::RawFd, panic::AssertUnwindSafe, thread, time::Duration};
@@ -43,6 +44,15 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
+    start_boxed(cpu, name, Box::new(move |env| boxed(body(env))))
+}
+
+/// Makes the main task of a core.
+type Body<T> = Box<dyn FnOnce(Env) -> Boxed<'static, T> + Send>;
+
+/// Compiled once for each type of result, and not for each caller.
+#[inline(never)]
+fn start_boxed<T: Send + 'static>(cpu: Option<usize>, name: &str, body: Body<T>) -> io::Result<ShardThread<T>> {
     let choice = backend::current();
     let start = move || {
         let _selection = backend::inherit(choice);
@@ -70,12 +80,7 @@ fn run_on_glommio<F: Future>(main: impl FnOnce(Vec<RawFd>) -> F) -> io::Result<F
 }
 
 /// What a core does, from its first task on.
-async fn run<F: Future + 'static>(
-    choice: Choice,
-    rings: Vec<RawFd>,
-    cpu: Option<usize>,
-    body: impl FnOnce(Env) -> F + 'static,
-) -> Option<F::Output> {
+async fn run<T: 'static>(choice: Choice, rings: Vec<RawFd>, cpu: Option<usize>, body: Body<T>) -> Option<T> {
     // Before this thread is bound to a CPU, which those it starts would be, too.
     let handle = Handle::new(choice, &rings, cpu.is_some())
         .unwrap_or_else(|error| fatal(&format!("cannot start a core: {error}")));
@@ -89,7 +94,7 @@ async fn run<F: Future + 'static>(
     let (pump, (ended, pump_end)) = (network.clone(), oneshot());
     let (runnable, (sender, output)) = (network.runnable.clone(), oneshot());
     let main = async move {
-        let body = AssertUnwindSafe(async move { Box::pin(body(Env::Glommio(handle))).await });
+        let body = AssertUnwindSafe(async move { body(Env::Glommio(handle)).await });
         // A panic has been reported by its hook.
         sender.send(body.catch_unwind().await.ok());
         runnable.cancel_all();
