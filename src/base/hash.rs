@@ -40,6 +40,7 @@ impl Hasher {
 }
 
 impl std::hash::Hasher for Hasher {
+    #[inline]
     fn write(&mut self, bytes: &[u8]) {
         self.state = xxh3_64_with_seed(bytes, self.state);
     }

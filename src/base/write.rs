@@ -5,6 +5,7 @@ use crate::error::{Error, Result};
 
 /// Refuses a row or value that is too long to be stored (54000). `bytes_max` is [`limits::ROW_BYTES_MAX`], or less on a node
 /// with little memory.
+#[inline]
 pub fn check_row_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
     if bytes <= bytes_max {
         return Ok(());

@@ -247,6 +247,7 @@ impl Column {
     }
 
     /// All rows' values.
+    #[inline]
     pub fn values(&self) -> impl Iterator<Item = Value> {
         (0..self.len()).map(|row| self.value(row))
     }

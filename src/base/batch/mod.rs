@@ -96,6 +96,7 @@ impl Batch {
     }
 
     /// About how many bytes it holds: what memory limits count.
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.columns.iter().map(Column::bytes).sum()
     }
@@ -140,6 +141,7 @@ impl Batch {
     }
 
     /// Empties it, keeping its memory.
+    #[inline]
     pub fn clear(&mut self) {
         self.rows = 0;
         self.columns.iter_mut().for_each(Column::clear);

@@ -35,6 +35,7 @@ use super::ids::{IndexId, PartitionId, StorageId};
 pub const PREFIX_BYTES: usize = 8;
 
 /// Starts a user key.
+#[inline]
 pub fn prefix(storage: StorageId, index: IndexId, partition: PartitionId) -> [u8; PREFIX_BYTES] {
     let mut bytes = [0; PREFIX_BYTES];
     bytes[..4].copy_from_slice(&storage.0.to_be_bytes());
@@ -44,6 +45,7 @@ pub fn prefix(storage: StorageId, index: IndexId, partition: PartitionId) -> [u8
 }
 
 /// Takes a user key apart; `None` if it is shorter than a prefix.
+#[inline]
 pub fn split(key: &[u8]) -> Option<(StorageId, IndexId, PartitionId, &[u8])> {
     let (prefix, columns) = key.split_at_checked(PREFIX_BYTES)?;
     let storage = u32::from_be_bytes(prefix[..4].try_into().ok()?);
@@ -55,6 +57,7 @@ pub fn split(key: &[u8]) -> Option<(StorageId, IndexId, PartitionId, &[u8])> {
 /// The partition of a key: xxh3 of the encoded partition columns, modulo the number of partitions.
 ///
 /// This is on disk (it decides where a row lies), so it never changes.
+#[inline]
 pub fn partition_of(partition_columns: &[u8], partitions: u16) -> PartitionId {
     if partitions == 1 {
         return PartitionId(0);

@@ -245,6 +245,7 @@ impl TypeKind {
     }
 
     /// The reg* types, whose text is the name of an object.
+    #[inline]
     pub fn is_object_name(self) -> bool {
         (TypeKind::Regclass..=TypeKind::Regconfig).contains(&self) || self == TypeKind::Regdictionary
     }

@@ -229,7 +229,7 @@ impl Table {
     }
 
     /// The partition key at the front of an encoded primary key.
-    #[inline]
+    #[inline(always)]
     pub fn partition_key<'k>(&self, primary_key: &'k [u8]) -> &'k [u8] {
         let key_columns = self.primary_key.as_ref().map_or(0, |key| key.columns.len());
         if self.partition_columns.is_none_or(|count| usize::from(count) >= key_columns) {
@@ -241,7 +241,7 @@ impl Table {
 
     /// The bytes that place a row or index entry, given the columns of its key: the entry's own columns for a global index, else
     /// the row's partition key. `None` if the table has no such index.
-    #[inline]
+    #[inline(always)]
     pub fn partition_key_of<'k>(&self, index: IndexId, columns: &'k [u8]) -> Option<&'k [u8]> {
         if index == IndexId::PRIMARY {
             return Some(self.partition_key(columns));
@@ -262,6 +262,7 @@ impl Table {
     }
 
     /// Whether the leading columns of an index's keys decide where its entries lie.
+    #[inline]
     pub fn is_placed_by_own_columns(&self, index: IndexId) -> bool {
         index == IndexId::PRIMARY || self.index(index).is_some_and(Index::is_global)
     }
@@ -294,6 +295,7 @@ impl Table {
     }
 
     /// An index by its number.
+    #[inline]
     pub fn index(&self, id: IndexId) -> Option<&Index> {
         self.indexes.iter().find(|index| index.id == id)
     }

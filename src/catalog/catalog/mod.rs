@@ -306,6 +306,7 @@ impl Catalog {
     }
 
     /// A keyspace by id.
+    #[inline]
     pub fn keyspace(&self, id: KeyspaceId) -> Option<&Arc<Keyspace>> {
         if id == TEMPORARY_KEYSPACE { self.temporary_keyspace.as_ref() } else { self.keyspaces.get(&id) }
     }
@@ -329,6 +330,7 @@ impl Catalog {
     }
 
     /// A table by id.
+    #[inline]
     pub fn table(&self, id: TableId) -> Option<&Arc<Table>> {
         self.tables.get(&id)
     }

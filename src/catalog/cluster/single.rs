@@ -34,6 +34,7 @@ impl Topology {
     }
 
     /// The core that serves a tablet of mode [`Mode::Local`]. `None` for any other tablet.
+    #[inline]
     pub fn local_core(&self, tablet: TabletId) -> Option<ShardId> {
         let tablet = self.tablets.get(&tablet).filter(|tablet| tablet.mode == Mode::Local)?;
         tablet.wanted.first().map(|place| place.seat.core)

@@ -149,6 +149,7 @@ impl CachedPlan {
     }
 
     /// The newest plan, which may be out of date.
+    #[inline(always)]
     pub fn last(&self) -> Ref<'_, Statement> {
         Ref::map(self.plan.borrow(), |plan| &*plan.statement)
     }

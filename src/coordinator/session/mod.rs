@@ -249,6 +249,7 @@ impl Session {
 
     /// How long the client may keep silent now: `idle_in_transaction_session_timeout` while a transaction is open, also
     /// an implicit one of which the batch has not ended, or `idle_session_timeout`.
+    #[inline]
     pub fn idle_limit(&self) -> Option<IdleLimit> {
         let limits = self.connection.settings.limits();
         let (time, state, message) = match self.connection.transaction {

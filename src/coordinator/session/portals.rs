@@ -100,6 +100,7 @@ impl Portals {
         self.named.len() + usize::from(self.unnamed.is_some())
     }
 
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&Portal> {
         match name {
             "" => self.unnamed.as_ref(),
@@ -160,6 +161,7 @@ impl Portals {
     }
 
     /// A transaction has ended: closes all but the cursors WITH HOLD of committed transactions.
+    #[inline]
     pub fn clear(&mut self) {
         self.unnamed = None;
         if !self.named.is_empty() {

@@ -140,14 +140,14 @@ impl Session {
         Ok(self.completed(tag))
     }
 
-    #[inline]
+    #[inline(always)]
     fn leave_run(&mut self) {
         self.run = Run::None;
         (self.running_portal, self.state.closed) = (None, None);
     }
 
     /// A query that was streamed or suspended has no count yet. It gets that of the rows of its last run.
-    #[inline]
+    #[inline(always)]
     fn completed(&self, mut tag: Tag) -> Fetch {
         if tag.rows.is_none() && tag.command() == "SELECT" {
             tag.rows = Some(self.rows_in_run as u64);
@@ -173,7 +173,7 @@ impl Session {
     }
 
     /// Whether the statement has left nothing for [`Session::settle`] to do, as most have.
-    #[inline]
+    #[inline(always)]
     fn is_settled(&mut self) -> bool {
         !self.connection.granted.is_pending()
             && !self.connection.transaction.as_mut().is_some_and(|open| open.kv.may_have_lost_writes())

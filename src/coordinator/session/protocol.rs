@@ -81,6 +81,7 @@ impl Watcher {
     }
 
     /// The notices that must be sent before the running statement goes on.
+    #[inline]
     pub fn take_due_notices(&self) -> Vec<Notice> {
         if self.notices.are_due() { self.notices.take() } else { Vec::new() }
     }

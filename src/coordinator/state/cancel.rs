@@ -151,6 +151,7 @@ impl Cancel {
         .await
     }
 
+    #[inline]
     fn wake_later(&self, waker: &Waker) {
         let mut known = self.waker.borrow_mut();
         if !known.as_ref().is_some_and(|known| known.will_wake(waker)) {

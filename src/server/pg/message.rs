@@ -198,7 +198,7 @@ pub fn execute(body: &[u8]) -> Result<Execute<'_>> {
 }
 
 /// Reads Describe or Close (`what` names which, for the error).
-#[inline]
+#[inline(always)]
 pub fn target<'a>(body: &'a [u8], what: &str) -> Result<Target<'a>> {
     let mut reader = Reader(body);
     let kind = reader.byte()?;

@@ -34,7 +34,7 @@ pub enum ResultFormats {
 
 impl ResultFormats {
     /// Checks the codes of a Bind against the columns of its statement.
-    #[inline]
+    #[inline(always)]
     pub fn new(formats: Formats<'_>, columns: usize) -> Result<ResultFormats> {
         match formats.count() {
             0 | 1 => Ok(ResultFormats::All(formats.get(0)?)),

@@ -386,18 +386,21 @@ impl Control {
     }
 
     /// Whether a snapshot may miss acknowledged writes unless [`Control::catch_up`] precedes it.
+    #[inline]
     pub fn clock_may_lag(&self) -> bool {
         self.0.epochs.are_needed()
     }
 
     /// Whether a snapshot that is taken now sees everything acknowledged, without [`Control::catch_up`]: on a single node, and
     /// mostly on the only node of a cluster.
+    #[inline]
     pub fn is_clock_current(&self) -> bool {
         self.0.epochs.is_clock_current()
     }
 
     /// The timestamp at which a read of one key sees its latest acknowledged value without [`Control::catch_up`]. `snapshot` is
     /// that of a snapshot just opened.
+    #[inline]
     pub fn read_timestamp_for_latest(&self, snapshot: Timestamp) -> Timestamp {
         if self.clock_may_lag() { Timestamp::MAX } else { snapshot }
     }
@@ -413,6 +416,7 @@ impl Control {
     }
 
     /// Whether the last epoch named a newer catalog than this core's, and the system tablet has not been overdue since.
+    #[inline]
     pub fn has_missed_catalog(&self) -> bool {
         self.0.epochs.has_missed_catalog()
     }

@@ -54,7 +54,7 @@ impl Part {
     }
 
     /// Whether an entry of its key ranges is at one of its positions.
-    #[inline]
+    #[inline(always)]
     pub fn has(&self, keyspace: &Keyspace, table: &Table, key: &[u8]) -> bool {
         !self.has_strays
             || keyspace.partitioner().position_of_key(table, key).is_some_and(|at| self.positions.contains(&at))
@@ -264,6 +264,7 @@ impl Position {
     }
 
     /// To be called before waiting for anything but the disk.
+    #[inline(always)]
     pub fn release_permit(&mut self) {
         self.permit = None;
     }

@@ -42,6 +42,7 @@ pub struct Fetched {
 }
 
 /// Whether [`fetch`] may be used: all nodes know the call, and this one has had an epoch since it started.
+#[inline]
 pub fn is_available(kv: &Kv) -> bool {
     kv.router().is_enabled(Feature::BatchedCalls) && !kv.control().is_provisional()
 }

@@ -412,6 +412,7 @@ impl Router {
     }
 
     /// The newest topology that this core has seen.
+    #[inline]
     pub fn topology(&self) -> Arc<Topology> {
         self.0.topology.get()
     }

@@ -304,6 +304,7 @@ impl Shard {
     }
 
     /// Opens a snapshot of now; it sees all that was acknowledged before, on any core.
+    #[inline]
     pub fn begin_snapshot(&self) -> Snapshot {
         self.transactions().begin_snapshot()
     }

@@ -509,6 +509,7 @@ impl Transactions {
     }
 
     /// Fails once the replica leads no more ([`Transactions::step_down`]).
+    #[inline]
     pub fn check_leads(&self) -> Result<(), Failure> {
         if self.0.closed.get() { Err(journal::leads_no_more().into()) } else { Ok(()) }
     }

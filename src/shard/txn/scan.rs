@@ -126,7 +126,7 @@ impl Transactions {
 
 impl Scan {
     /// Goes to the next entry, as far as that needs no I/O.
-    #[inline]
+    #[inline(always)]
     pub fn try_next(&mut self) -> Result<Step, Failure> {
         if let Some(error) = &self.refused {
             return Err(error.clone().into());

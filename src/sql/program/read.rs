@@ -239,6 +239,7 @@ impl ReadProgram {
     }
 
     /// Whether it has proved long a short time ago.
+    #[inline]
     pub fn is_paused(&self) -> bool {
         self.pause.load(Relaxed) > 0
     }

@@ -160,6 +160,7 @@ pub enum Env {
 
 impl Env {
     /// Monotonic time since an arbitrary start that all cores of the process share.
+    #[inline]
     pub fn now(&self) -> Duration {
         match self {
             Env::Glommio(handle) => handle.now(),
@@ -194,6 +195,7 @@ impl Env {
     }
 
     /// Wall clock: microseconds since the Unix epoch. May jump.
+    #[inline]
     pub fn wall_micros(&self) -> i64 {
         match self {
             Env::Glommio(handle) => handle.wall_micros(),

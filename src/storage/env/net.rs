@@ -101,6 +101,7 @@ impl Socket {
 }
 
 impl AsyncRead for Socket {
+    #[inline]
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut [u8]) -> Poll<io::Result<usize>> {
         match &mut self.0 {
             StreamInner::Glommio(stream) => Pin::new(stream).poll_read(context, into),
@@ -110,6 +111,7 @@ impl AsyncRead for Socket {
 }
 
 impl AsyncWrite for Socket {
+    #[inline]
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match &mut self.0 {
             StreamInner::Glommio(stream) => Pin::new(stream).poll_write(context, bytes),
@@ -117,6 +119,7 @@ impl AsyncWrite for Socket {
         }
     }
 
+    #[inline]
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.0 {
             StreamInner::Glommio(stream) => Pin::new(stream).poll_flush(context),

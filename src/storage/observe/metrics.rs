@@ -340,6 +340,7 @@ impl Histogram {
     }
 
     /// Counts a value (microseconds in a duration histogram).
+    #[inline]
     pub fn observe(&self, value: u64) {
         // The first power of two that is not less.
         let power = (u64::BITS - value.saturating_sub(1).leading_zeros()) as usize;

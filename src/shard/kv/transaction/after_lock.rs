@@ -122,6 +122,7 @@ impl Transaction {
     }
 
     /// Drops what was kept for the locks of a statement, once that has ended or the snapshot has moved.
+    #[inline]
     pub fn forget_statement_locks(&mut self) {
         self.take_watched_reads();
         self.reads.following.full_scans = FullScans::None;

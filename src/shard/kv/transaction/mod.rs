@@ -204,6 +204,7 @@ impl Transaction {
     }
 
     /// Sets the isolation level, before its first read.
+    #[inline]
     pub fn set_level(&mut self, level: Level) {
         if std::mem::replace(&mut self.level, level) != level {
             self.reads.recorder =

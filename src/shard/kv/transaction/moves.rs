@@ -13,6 +13,7 @@ use crate::{
 
 impl Transaction {
     /// Whether [`Transaction::check_own_writes`] is due.
+    #[inline]
     pub fn may_have_lost_writes(&mut self) -> bool {
         let router = self.kv.router();
         if self.participants.is_empty() {

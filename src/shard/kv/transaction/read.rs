@@ -174,6 +174,7 @@ impl Transaction {
     }
 
     /// Where the transaction stands, for [`Transaction::refresh`]. The default mark is its beginning.
+    #[inline]
     pub fn mark(&self) -> Mark {
         read_set::mark(self)
     }

@@ -83,6 +83,7 @@ impl Outgoing {
     }
 
     /// Takes the result of a send, a count or a negated error number; whether more can be sent at once.
+    #[inline]
     fn note(&self, result: i32) -> bool {
         match result {
             0.. => self.sent.set(self.sent.get() + result as usize),

@@ -128,6 +128,7 @@ impl Network {
         true
     }
 
+    #[inline]
     fn is_long(&self, since: Instant) -> bool {
         Instant::now() > since + if self.has_stages() { LONG_WITH_STAGES } else { LONG }
     }

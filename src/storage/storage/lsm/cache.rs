@@ -405,7 +405,7 @@ impl Inner {
         self.index.find(hash(name), |&slot| self.slots[slot as usize].name == name).copied()
     }
 
-    #[inline]
+    #[inline(always)]
     fn slot_near(&self, name: Name, guess: u32) -> Option<u32> {
         match self.slots.get(guess as usize) {
             Some(slot) if slot.name == name && slot.content.is_some() => Some(guess),

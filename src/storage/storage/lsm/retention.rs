@@ -46,6 +46,7 @@ impl Provisional {
     }
 
     /// The state of a version; `None` if it is an ordinary one.
+    #[inline]
     pub fn get(&self, at: Timestamp) -> Option<Resolution> {
         if self.map.is_empty() { None } else { self.map.get(&at).copied() }
     }
