@@ -3,6 +3,7 @@
 use super::{
     Binder,
     call::AGGREGATE_BASE,
+    coerce::relabelled_column,
     collation::collated_type,
     compare::unnested,
     grouping_sets::{self, SET_NUMBER, Set, SetBinding},
@@ -86,9 +87,15 @@ impl Grouping {
         }
     }
 
+    /// The group that has an expression's value. In `g(f(x)) … GROUP BY f(x)`, inlining may leave the bare `x` of the inner call.
+    fn find_value(&self, expr: &Expr) -> Option<usize> {
+        let relabels = |group: &usize| relabelled_column(&self.groups[*group]).is_some_and(|it| it.is_same(expr));
+        self.find(expr).or_else(|| self.computed.iter().copied().find(relabels))
+    }
+
     /// Columns that are read outside groups and aggregates.
     fn loose_columns(&self, expr: &Expr, found: &mut Vec<usize>) {
-        if self.find(expr).is_some() {
+        if self.find_value(expr).is_some() {
             return;
         }
         if let Expr::Column { position, .. } = expr
@@ -113,7 +120,7 @@ impl Grouping {
             }
             return;
         }
-        if let Some(group) = self.find(expr) {
+        if let Some(group) = self.find_value(expr) {
             *expr = column(group, collated_type(expr));
             return;
         }

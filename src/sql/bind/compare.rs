@@ -87,7 +87,8 @@ impl Binder<'_> {
     fn side(&mut self, side: (Expr, Span), common: DataType) -> Result<Expr> {
         let from = data_type(&side.0);
         if !is_unknown(from) && is_relabel(from, common) {
-            return Ok(relabelled_column(&side.0).cloned().unwrap_or(side.0));
+            // An index needs the bare column, but a key of GROUP BY matches only with its cast.
+            return Ok(relabelled_column(&side.0).filter(|_| !self.may_be_grouped).cloned().unwrap_or(side.0));
         }
         self.implicit(side.0, common, side.1)
     }

@@ -40,7 +40,10 @@ impl Binder<'_> {
     /// Binds an expression; its type may still be unknown (a literal or parameter that nothing decided).
     pub(super) fn expression(&mut self, tree: &ast::Expr, scope: Scope<'_>) -> Result<Expr> {
         let first_subplan = self.subplans.len();
-        let mut bound = self.descend(|binder| binder.expression_node(tree, scope))?;
+        let outer = std::mem::replace(&mut self.may_be_grouped, scope.clause.may_be_grouped());
+        let bound = self.descend(|binder| binder.expression_node(tree, scope));
+        self.may_be_grouped = outer;
+        let mut bound = bound?;
         self.trace_expression(tree, &bound);
         self.defer_subqueries(&mut bound, first_subplan, scope)?;
         Ok(bound)

@@ -274,6 +274,8 @@ pub(in crate::sql) struct Binder<'a> {
     row_identity: row_identity::RowIdentity,
     /// Aggregate calls of the SELECT that is being bound, where they are allowed.
     aggregates: Option<Vec<Aggregate>>,
+    /// The expression that is being bound may be a key of GROUP BY, or be matched to one.
+    may_be_grouped: bool,
     /// Columns read outside aggregate calls in the SELECT that is being bound: where, and by what name.
     read: BTreeMap<usize, (Span, String)>,
     /// Relations in the FROM clause that is being bound, so far.
@@ -300,6 +302,7 @@ impl<'a> Binder<'a> {
             lookup: lookup::Lookup::default(),
             row_identity: row_identity::RowIdentity::default(),
             aggregates: None,
+            may_be_grouped: false,
             read: BTreeMap::new(),
             relations: 0,
             volatile_calls: 0,

@@ -157,6 +157,11 @@ pub enum Clause {
 }
 
 impl Clause {
+    /// Whether its expressions may be keys of GROUP BY, or be matched to them.
+    pub fn may_be_grouped(self) -> bool {
+        matches!(self, Clause::Select | Clause::Having | Clause::OrderBy | Clause::GroupBy | Clause::Filter)
+    }
+
     /// Its name in messages about aggregates.
     pub fn name(self) -> &'static str {
         match self {
