@@ -82,7 +82,7 @@ impl Binder<'_> {
         if !matches!(factor, Factor::Join(_)) {
             self.count_relation()?;
         }
-        let (first_subplan, volatile_calls) = (self.subplans.len(), self.volatile_calls);
+        let first_subplan = self.subplans.len();
         let (mut source, span) = match factor {
             Factor::Table(name, None) => (self.named(name, alias)?, name.span()),
             Factor::Table(name, Some(sample)) => {
@@ -125,7 +125,7 @@ impl Binder<'_> {
         };
         count_implied(self.context, source.1.columns.len())?;
         // Within a subquery of an expression, the item runs only if that subquery does.
-        if base == 0 && self.volatile_calls > volatile_calls {
+        if base == 0 || self.with.is_top_level(&source.0) {
             source.0 = setting_source::hoisted(self, source.0, first_subplan);
         }
         Ok((source, span))

@@ -4,7 +4,7 @@
 //! it row by row (`lazy_subquery.rs`). If the operator starts with the statement, the subquery runs before the statement. Otherwise a
 //! *gate* goes above the part of the plan that may not start: a dependent join with one outer row, whose keys run the subqueries.
 
-use super::lazy_subquery::subplan_of;
+use super::{lazy_subquery::subplan_of, setting_source::is_setting_source};
 use crate::{
     base::{
         types::{DataType, TypeKind},
@@ -17,7 +17,7 @@ use crate::{
         plan::{
             Generator, SubplanRuns,
             coordinated::{Batching, Lateral, Nesting},
-            expressions::{change, effects, is_free_of_columns, is_volatile, walk},
+            expressions::{any, change, effects, is_free_of_columns, is_volatile, walk},
             logical::{BoundSubplan, Logical},
         },
     },
@@ -37,6 +37,9 @@ pub(super) fn add_gates(root: Option<&mut Logical>, subplans: &mut [BoundSubplan
     if let Some(root) = root.as_deref() {
         note_uses(root, &mut used);
         certain.extend(needed_at_start(root, false));
+        // `LIMIT $1` is hardly ever 0, and a deferred setting source would run after the subqueries that must see it.
+        let limited = needed_at_start(below_parameter_limit(root), false);
+        certain.extend(limited.into_iter().filter(|number| is_setting_source(&subplans[*number].plan)));
     }
     let mut calls = Calls::new();
     // A subplan refers only to earlier ones.
@@ -55,8 +58,13 @@ pub(super) fn add_gates(root: Option<&mut Logical>, subplans: &mut [BoundSubplan
         }
     }
     if !calls.is_empty() {
-        root.into_iter().for_each(|plan| gate_all(plan, &calls));
-        subplans.iter_mut().for_each(|subplan| gate_all(&mut subplan.plan, &calls));
+        // A setting source must run before the scans beside its reader, so it needs a gate above them all.
+        let mut by_readers = calls.clone();
+        by_readers.retain(|number, _| !is_setting_source(&subplans[*number].plan));
+        for plan in root.into_iter().chain(subplans.iter_mut().map(|subplan| &mut subplan.plan)) {
+            put_calls_in_readers(plan, &by_readers);
+            gate_all(plan, &calls);
+        }
     }
     Ok(())
 }
@@ -74,6 +82,18 @@ fn early_with_effects(subplans: &[BoundSubplan]) -> BTreeSet<usize> {
     }
     found.retain(|number| matches!(subplans[*number].runs, SubplanRuns::Once | SubplanRuns::Before(_)));
     found
+}
+
+/// The input of a statement's LIMIT, if that has a parameter.
+fn below_parameter_limit(mut plan: &Logical) -> &Logical {
+    let is_parameter = |part: &Expr| matches!(part, Expr::Parameter { .. });
+    loop {
+        match plan {
+            Logical::Project { input, .. } => plan = input,
+            Logical::Limit { input, limit: Some(limit), .. } if any(limit, &is_parameter) => plan = input,
+            _ => return plan,
+        }
+    }
 }
 
 fn note_uses(plan: &Logical, used: &mut BTreeMap<usize, DataType>) {
@@ -97,9 +117,12 @@ fn delays_later_inputs(plan: &Logical) -> bool {
     matches!(plan, Logical::Append { .. } | Logical::Nested { .. })
 }
 
+fn is_constant(expr: &Expr) -> bool {
+    is_free_of_columns(expr) && !is_volatile(expr)
+}
+
 /// The conditions, over no row, without which an operator reads nothing.
 fn preconditions(plan: &Logical) -> Vec<Expr> {
-    let is_constant = |expr: &Expr| is_free_of_columns(expr) && !is_volatile(expr);
     let all: Vec<Expr> = match plan {
         Logical::Filter { predicate, .. } => predicate.iter().filter(|part| is_constant(part)).cloned().collect(),
         Logical::Limit { limit: Some(limit), .. } if is_constant(limit) => {
@@ -138,16 +161,19 @@ fn put_calls(expr: &mut Expr, calls: &Calls) {
     });
 }
 
-/// Puts gates above a plan and its parts, wherever they need a deferred subplan.
-fn gate_all(plan: &mut Logical, calls: &Calls) {
-    let mut pending = vec![&mut *plan];
+/// A materialized WITH query is read on the coordinator, so its readers can ask for it themselves.
+fn put_calls_in_readers(plan: &mut Logical, calls: &Calls) {
+    let mut pending = vec![plan];
     while let Some(plan) = pending.pop() {
-        // A materialized WITH query is read on the coordinator, so its readers can ask for it themselves.
         if let Logical::Generate { generator: Generator::Rows(rows), .. } = plan {
             put_calls(rows, calls);
         }
         pending.extend(plan.inputs_mut());
     }
+}
+
+/// Puts gates above a plan and its parts, wherever they need a deferred subplan.
+fn gate_all(plan: &mut Logical, calls: &Calls) {
     let mut pending = vec![(plan, true)];
     while let Some((mut plan, may_not_start)) = pending.pop() {
         if may_not_start {
@@ -177,6 +203,12 @@ fn gated<'p>(
     let (slots, keys): (Vec<usize>, Vec<Expr>) = deferred.unzip();
     if slots.is_empty() {
         return plan;
+    }
+    // The gate takes over the preconditions. Behind it they could fail, if one of its subplans changes a setting.
+    if let Logical::Filter { predicate, .. } = plan
+        && !conditions.is_empty()
+    {
+        predicate.retain(|part| !is_constant(part));
     }
     conditions.iter_mut().for_each(|part| put_calls(part, calls));
     let lateral = Lateral { slots, keys, is_left: false, batching: Batching::Never };

@@ -8,7 +8,7 @@ mod expand;
 mod recursive;
 mod search;
 
-pub(super) use expand::expand;
+pub(super) use expand::{expand, used_by};
 pub(super) use search::carried;
 
 use super::{
@@ -16,6 +16,7 @@ use super::{
     clauses::{Alias, alias_clauses},
     relation::Name,
     scope::ScopeColumn,
+    setting_source::SettingItems,
 };
 use crate::{
     base::{
@@ -47,6 +48,7 @@ pub(super) struct With {
     unfinished: Vec<Unfinished>,
     /// The place in `unfinished` of one that was named before its turn. The error that goes with it is not for the user.
     wanted: Option<usize>,
+    pub setting_items: SettingItems,
 }
 
 /// What the name of a WITH query means.
@@ -77,6 +79,11 @@ struct Cte {
 }
 
 impl With {
+    /// Whether a plan is a use of a WITH query that no other query encloses.
+    pub fn is_top_level(&self, plan: &Logical) -> bool {
+        used_by(plan).is_some_and(|number| self.all.iter().any(|cte| cte.number == number && cte.depth == 0))
+    }
+
     /// Takes all WITH queries out of scope, until they are [set](With::set_visible) again.
     pub fn take_visible(&mut self) -> Vec<(String, Visible)> {
         std::mem::take(&mut self.visible)
@@ -197,16 +204,6 @@ impl Binder<'_> {
         });
         let rows = Expr::Subplan { number, data_type: DataType::array_of(TypeKind::Record) };
         Logical::Generate { generator: Generator::Rows(rows), types }
-    }
-
-    /// The same for a volatile plan that names nothing around it, as if it were defined at the top of the statement.
-    pub(super) fn volatile_cte(&mut self, plan: Logical, first_subplan: usize) -> Logical {
-        let rows = self.unnamed_cte(plan, first_subplan, false);
-        if let Some(cte) = self.with.all.last_mut() {
-            (cte.is_volatile, cte.depth) = (true, 0);
-            self.subplans[cte.number].is_volatile = true;
-        }
-        rows
     }
 
     /// A use of the WITH query that [`With::find`] gave: its rows, its columns, and those that `*` does not show.

@@ -10,10 +10,7 @@ use crate::{
     base::{fiber, limits},
     error::Result,
     sql::{
-        bind::{
-            setting_source::is_setting_source,
-            size::{too_complex, too_deep},
-        },
+        bind::size::{too_complex, too_deep},
         expr::Expr,
         plan::{
             Generator, SubplanKind, SubplanRuns,
@@ -75,7 +72,7 @@ pub(in crate::sql::bind) fn expand(
         expansion.facts[number].size = expansion.inline_within_limit(&mut plan)?;
         expansion.subplans[number].plan = plan;
         if let Some(cte) = cte {
-            expansion.decide(cte)?;
+            expansion.decide(cte, with.setting_items.materialized.contains(&number))?;
         }
     }
     if let Some(root) = root {
@@ -89,7 +86,7 @@ pub(in crate::sql::bind) fn expand(
 }
 
 /// The subplan whose rows a leaf reads.
-fn used_by(plan: &Logical) -> Option<usize> {
+pub(in crate::sql::bind) fn used_by(plan: &Logical) -> Option<usize> {
     match plan {
         Logical::Generate { generator: Generator::Rows(Expr::Subplan { number, .. }), .. } => Some(*number),
         _ => None,
@@ -122,7 +119,7 @@ impl Expansion<'_> {
     }
 
     /// Materializes a WITH query if it must not be inlined.
-    fn decide(&mut self, cte: &Cte) -> Result<()> {
+    fn decide(&mut self, cte: &Cte, is_hoisted: bool) -> Result<()> {
         let Facts { uses, is_used_per_row, size } = self.facts[cte.number];
         let copied_nodes = self.copied_nodes.saturating_add(size.nodes.saturating_mul(uses.saturating_sub(1)));
         let copies_too_much = copied_nodes > limits::PLAN_COPIED_NODES_MAX;
@@ -133,10 +130,7 @@ impl Expansion<'_> {
         let is_materialized = cte.correlated_with.is_none()
             && (copies_too_much
                 || ((cte.is_volatile || cte.is_materialized) && (uses > 1 || is_used_per_row))
-                || (cte.is_volatile
-                    && uses == 1
-                    && cte.depth == 0
-                    && is_setting_source(&self.subplans[cte.number].plan))
+                || (is_hoisted && uses > 0)
                 || (uses > 1 && cte.is_worth_sharing)
                 || (uses > 1 && size.relations.saturating_mul(uses) > limits::CTE_COPIED_RELATIONS_MAX)
                 || size.depth > limits::CTE_INLINED_DEPTH_MAX);
@@ -149,6 +143,7 @@ impl Expansion<'_> {
         let row = Expr::Row(columns(plan.types()));
         (subplan.plan, subplan.runs) = (plan.projected(vec![row]), SubplanRuns::Once);
         subplan.kind = SubplanKind::Rows;
+        subplan.is_volatile |= is_hoisted;
         Ok(())
     }
 
