@@ -11,6 +11,8 @@
 //! `architecture.md` the internal modules, which are hidden here.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+// Whether the futures of a session fit the default depends on the order in which the compiler lays them out.
+#![recursion_limit = "256"]
 
 #[doc(hidden)]
 pub mod cli;

@@ -3,6 +3,8 @@
 //! This crate is a part of `distdb` and has no stable interface. Programs depend on `distdb`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
+// Whether the futures of a session fit the default depends on the order in which the compiler lays them out.
+#![recursion_limit = "256"]
 
 #[path = "mod.rs"]
 pub mod coordinator;

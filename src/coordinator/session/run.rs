@@ -16,7 +16,10 @@ use super::{
     write_ahead,
 };
 use crate::{
-    base::{boxed::boxed, value::Value},
+    base::{
+        boxed::{Boxed, boxed},
+        value::Value,
+    },
     coordinator::{
         ddl::run_define_with,
         dml::{
@@ -88,7 +91,7 @@ pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut val
         Body::Utility(utility) => return run_utility(session, utility, values, &prepared).await,
         // Boxed: every statement would have to have room for it, also on the stack.
         Body::Explain(explain) if !explain.shape.analyze => {
-            return boxed(start_explain(session, explain, values, &prepared)).await;
+            return start_explain(session, explain, values, &prepared).await;
         }
         _ => read::only_reads(&prepared, &statement),
     };
@@ -115,7 +118,7 @@ pub(super) async fn attempt_change(
     values: Vec<Value>,
 ) -> Result<Started> {
     if let Body::Explain(explain) = &statement.body {
-        let started = boxed(start_explain(session, explain, values, prepared)).await?;
+        let started = start_explain(session, explain, values, prepared).await?;
         return after_lock::after_statement(session, true).await.map(|()| started);
     }
     if let Body::Utility(Utility::Copy(copy)) = &statement.body {
@@ -166,15 +169,17 @@ async fn run_writing_query(
     Ok((Tag::counted("SELECT", rows), Some(batches)))
 }
 
-async fn start_explain(
-    session: &mut Session,
-    explain: &Explain,
+fn start_explain<'a>(
+    session: &'a mut Session,
+    explain: &'a Explain,
     values: Vec<Value>,
-    prepared: &Prepared,
-) -> Result<Started> {
-    let lines = run_explain(&mut session.execution(), explain, values, run_change).await?;
-    text_rows(session, lines.into_iter().map(|line| vec![line]).collect(), 1, "EXPLAIN");
-    Ok(Started::Rows(prepared.shared_fields()))
+    prepared: &'a Prepared,
+) -> Boxed<'a, Result<Started>> {
+    boxed(async move {
+        let lines = run_explain(&mut session.execution(), explain, values, run_change).await?;
+        text_rows(session, lines.into_iter().map(|line| vec![line]).collect(), 1, "EXPLAIN");
+        Ok(Started::Rows(prepared.shared_fields()))
+    })
 }
 
 pub(super) async fn begin_copy(

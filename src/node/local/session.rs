@@ -2,7 +2,11 @@
 
 use super::{shape::Shape, statement::Statement};
 use crate::{
-    base::{ids::DatabaseId, sqlstate::SqlState},
+    base::{
+        boxed::{Boxed, boxed},
+        ids::DatabaseId,
+        sqlstate::SqlState,
+    },
     catalog::StoredSetting,
     coordinator::{Coordinator, Field, Session, Started, Startup},
     env::{Env, TaskClass},
@@ -89,12 +93,19 @@ impl PooledSession {
     }
 
     /// Runs a statement. Outside a transaction block it commits.
-    pub async fn run(&mut self, shape: &Shape, statement: Statement) -> Result<Outcome> {
+    ///
+    /// As an `async fn`, it would have each program that uses a handle compile the session. The session's futures nest deeper than
+    /// the compiler allows by default.
+    pub fn run<'a>(&'a mut self, shape: &'a Shape, statement: Statement) -> Boxed<'a, Result<Outcome>> {
+        boxed(self.run_or_fail(shape, statement))
+    }
+
+    async fn run_or_fail(&mut self, shape: &Shape, statement: Statement) -> Result<Outcome> {
         if self.catalog != shape.catalog.version() || self.prepared.len() >= STATEMENTS_MAX {
             std::mem::take(&mut self.prepared).iter().for_each(|name| self.session.close_statement(name));
             self.catalog = shape.catalog.version();
         }
-        let outcome = Box::pin(self.execute(statement)).await;
+        let outcome = self.execute(statement).await;
         // They count as memory until they are taken.
         self.session.take_notices();
         let Err(error) = outcome else { return outcome };

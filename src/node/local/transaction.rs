@@ -128,7 +128,7 @@ impl<'t> LocalTransaction<'t> {
         }
         let statement = Statement::of(&shape, request)?;
         let mut session = self.session.take().ok_or_else(aborted)?;
-        let outcome = Box::pin(session.run(&shape, statement)).await?;
+        let outcome = session.run(&shape, statement).await?;
         self.session = Some(session);
         Ok(outcome)
     }
