@@ -14,7 +14,8 @@ use crate::{
 };
 use std::{future::pending, rc::Rc, sync::Arc, time::Duration};
 
-/// How long a table's open writers are waited for. New ones go on meanwhile.
+/// How long a table's open writers are waited for. New ones go on meanwhile, but for pauses of up to 8 seconds. Those would grow
+/// during a longer wait.
 const WRITERS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long a lock is waited for while other sessions queue behind this transaction.
 const BLOCKING_WAIT_MAX: Duration = Duration::from_millis(250);

@@ -100,7 +100,7 @@ struct Job {
     copy: Option<TableCopy>,
     /// The version of the replacement in which a copy could not go on, so that its checkpoint is of no use.
     given_up: Option<u32>,
-    /// When it began to fail, or last reported why.
+    /// When the first failed step began, or the job last reported why.
     failing_since: Option<Duration>,
 }
 
@@ -113,7 +113,9 @@ impl Job {
 
     async fn run(mut self, weak: Weak<Core>) {
         while let Some(core) = running(&weak).filter(|core| self.state(core, &core.shard.catalog()).is_some()) {
+            let began = core.shard.env().now();
             let failure = boxed(self.step(&core)).await.err();
+            self.failing_since = failure.as_ref().map(|_| self.failing_since.unwrap_or(began));
             boxed(self.report(&core, failure.as_ref())).await;
             let env = core.shard.env().clone();
             drop(core);
@@ -158,7 +160,6 @@ impl Job {
         }
         let (now, obstacle) = (core.shard.env().now(), failure.map(|error| error.message().to_owned()));
         tracing::debug!(table = %state.table, ?obstacle, "a change of replication is not complete yet");
-        self.failing_since = failure.map(|_| self.failing_since.unwrap_or(now));
         if obstacle != state.obstacle && self.failing_since.is_none_or(|since| now >= since + REPORT_AFTER) {
             edit(core, self.id, |change| change.obstacle = obstacle).await;
             self.failing_since = failure.map(|_| core.shard.env().now());

@@ -21,9 +21,19 @@ use crate::{
 };
 use std::{collections::BTreeSet, time::Duration};
 
-/// How long the first attempt at a lock that yields keeps new writers waiting. It doubles with each attempt, or writers that always
-/// overlap would keep the lock from being granted.
-const FIRST_PATIENCE: Duration = Duration::from_millis(50);
+/// How long the first attempt at a lock that yields keeps new writers waiting.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+/// The longest such pause, unless the request has already waited four times as long.
+const LONG_PAUSE: Duration = Duration::from_secs(8);
+
+/// The pause after one that the open writers have outlasted by `overrun`, when the request has waited for `elapsed`.
+///
+/// Writers that always overlap end only within a pause as long as their transactions. Doubling alone would find that length too
+/// late for a caller with a timeout, since each attempt first waits for a whole transaction.
+fn next_pause(last: Duration, overrun: Duration, elapsed: Duration) -> Duration {
+    let needed = if overrun <= LONG_PAUSE { last + overrun } else { last };
+    needed.saturating_mul(2).min(LONG_PAUSE.max(elapsed / 4))
+}
 
 /// A transaction's request for the lock of a table.
 pub(super) struct FenceRequest<'a> {
@@ -45,14 +55,17 @@ impl FenceRequest<'_> {
         }
         let FenceRequest { router, transaction, table, tablets, .. } = *self;
         let request = || calls::AwaitWriters { table, transaction, spares_key_share: self.fencing.spares_key_share };
-        let mut patience = FIRST_PATIENCE;
+        let (began, mut last_pause) = (router.env().now(), None);
         loop {
+            let released = router.env().now();
             all(tablets.iter().map(|&tablet| router.call(tablet, request())).collect()).await?;
-            if boxed(self.attempt(Some(patience))).await? {
+            let [overrun, elapsed] = [released, began].map(|since| router.env().now().saturating_sub(since));
+            let pause = last_pause.map_or(FIRST_PAUSE, |last| next_pause(last, overrun, elapsed));
+            if boxed(self.attempt(Some(pause))).await? {
                 return Ok(());
             }
             release(router, transaction, tablets, Some(table)).await?;
-            patience = patience.saturating_mul(2);
+            last_pause = Some(pause);
         }
     }
 
