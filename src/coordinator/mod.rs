@@ -61,10 +61,10 @@ pub use monitor::{Monitor, NodeInfo, Statistics, StopCheck, StorageListing};
 pub use partitions::{
     Convergence, Fingerprints, HotKey, HotSpots, PartitionAction, Partitions, TableName, TabletLeader,
 };
-pub use session::point_reads::{PointAnswer, PointReads};
+pub use session::shortcuts::point_reads::{PointAnswer, PointReads};
 pub use session::{
     Session,
-    lookahead::{Extent, Lookahead, Reach},
+    shortcuts::lookahead::{Extent, Lookahead, Reach},
     prepared::Prepared,
     protocol::{Fetch, IdleLimit, Started, Watcher},
     tag::Tag,

@@ -66,7 +66,8 @@ pub fn prepare_with_own_rows(
             all if all == dependencies.len() && !reads_sizes && !matches!(bound, Bound::Write(_)) => MultiUse::Only,
             _ => MultiUse::Mixed,
         };
-        let (catalog, has_programs) = (bind.catalog, (bind.settings)("distdb.row_programs").as_deref() != Some("off"));
+        let is_on = |name: &&str| (bind.settings)(name).as_deref() != Some("off");
+        let (catalog, has_programs) = (bind.catalog, crate::sql::settings::ROW_PROGRAM_SWITCHES.iter().all(is_on));
         let whole =
             Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads, catalog, has_programs };
         let mut statement = whole.statement(bound, known)?;

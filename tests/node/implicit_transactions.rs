@@ -148,6 +148,12 @@ fn check_follower_reads(node: &Node, other: &Node) {
     run_without_sync(a, statement("SELECT v FROM t WHERE id = 3"));
     query(b, "UPDATE t SET v = v + 10 WHERE id = 3");
     assert_eq!(pipeline(a, &["UPDATE t SET v = 101 WHERE id = 3"]), "40001");
+
+    query(a, "CREATE TABLE led (id INT PRIMARY KEY, v INT) WITH (replication = 'leader'); INSERT INTO led VALUES (1, 100)");
+    query(a, "SET distdb.read_from = 'any'");
+    run_without_sync(a, statement("SELECT v FROM led WHERE id = 1"));
+    query(b, "UPDATE led SET v = v + 10 WHERE id = 1");
+    assert_eq!(pipeline(a, &["UPDATE led SET v = 101 WHERE id = 1"]), "40001");
 }
 
 /// Only a statement that is its whole transaction may commit inside a procedure.
@@ -157,6 +163,35 @@ fn check_messages_before_sync(node: &Node) {
     let (close, flush) = (message(b'C', b"P\0"), message(b'H', b""));
     assert_eq!(ask(socket, &[commits(), close.clone(), flush, sync()], 1), "(DO)");
     assert_eq!(ask(socket, &[commits(), close, statement("SELECT 1"), sync()], 1), "2D000");
+    assert_eq!(pipeline(socket, &["SELECT 1", "DO $$BEGIN ROLLBACK; END$$"]), "1 2D000");
+}
+
+/// From its second statement on, a pipeline counts as a transaction block.
+fn check_block_statements(node: &Node) {
+    let socket = &mut connect(node);
+    assert_eq!(pipeline(socket, &["INSERT INTO log VALUES (200)", "DISCARD ALL", "SELECT 1 / 0"]), "(INSERT 0 1) 25001");
+    assert_eq!(query(socket, "SELECT count(*) FROM log WHERE id = 200"), "0");
+    assert_eq!(pipeline(socket, &["DISCARD ALL", "SELECT 1"]), "(DISCARD ALL) 1");
+    assert_eq!(pipeline(socket, &["LOCK log", "SELECT 1"]), "25P01");
+    let texts = ["SHOW role", "LOCK log", "DECLARE c CURSOR FOR SELECT 5", "FETCH c"];
+    assert_eq!(pipeline(socket, &texts), "none (SHOW) (LOCK TABLE) (DECLARE CURSOR) 5 (FETCH 1)");
+    assert_eq!(query(socket, "FETCH c"), "34000");
+}
+
+/// Some statements commit in the middle of an implicit transaction. That must not end its other work.
+fn check_early_commits(node: &Node) {
+    let socket = &mut connect(node);
+    let multi = |name| format!("CREATE TABLE {name} (k INT PRIMARY KEY) WITH (replication = 'multi'); INSERT INTO {name} VALUES (1)");
+    let (index, show) = ("CREATE INDEX CONCURRENTLY ON log (id)", "SELECT current_setting('app.tenant')");
+    query(socket, "SET app.tenant = 1");
+    for (first, second) in [(multi("m1").as_str(), multi("m2").as_str()), (index, index)] {
+        let answer = query(socket, &format!("SET LOCAL app.tenant = 2; {first}; {show}"));
+        assert!(answer.ends_with(") 2"), "{first}: {answer}");
+        assert!(query(socket, &format!("SET app.tenant = 3; {second}; SELECT 1 / 0")).ends_with("22012"));
+        assert_eq!(query(socket, show), "1", "{second}");
+    }
+    assert!(query(socket, &format!("LISTEN early; {index}; SELECT 1 / 0")).ends_with("22012"));
+    assert_eq!(query(socket, "SELECT count(*) FROM pg_listening_channels()"), "0");
 }
 
 fn check_clock(node: &Node) {
@@ -220,6 +255,8 @@ fn an_implicit_transaction_commits_all_its_work_on_one_node() {
     let node = folder.start();
     check_commits(&node);
     check_commits_of_functions(&node);
+    check_block_statements(&node);
+    check_early_commits(&node);
 }
 
 #[test]
@@ -228,6 +265,8 @@ fn an_implicit_transaction_commits_all_its_work_in_a_cluster() {
     let nodes = start_all(&plan);
     check_commits(&nodes[0]);
     check_commits_of_functions(&nodes[0]);
+    check_block_statements(&nodes[0]);
+    check_early_commits(&nodes[0]);
 }
 
 #[test]

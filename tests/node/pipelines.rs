@@ -223,6 +223,9 @@ fn check_pipelines(node: &Node) {
     assert_eq!(ask(&[reads("1 999 2 2"), sync(), reads("4"), sync()], 2), "100 (SELECT 0) 50 50 25");
     let unnamed = |key| [parse("", READ), run("", Some(key))].concat();
     assert_eq!(ask(&[unnamed("1"), unnamed("2"), unnamed("5"), sync()], 1), "100 50 20");
+    // The same text with another parameter type has another plan, and runs by itself.
+    let as_real = message(b'P', &[format!("\0{READ}\0").as_bytes(), &[0, 1], &700_u32.to_be_bytes()].concat());
+    assert_eq!(ask(&[unnamed("1"), as_real, run("", Some("2")), unnamed("4"), sync()], 1), "100 50 25");
 
     // An error ends its batch only, and what was read ahead for it is not used later.
     assert_eq!(ask(&[reads("1 x 2"), sync(), reads("4 5"), sync()], 2), "100 22P02 25 20");

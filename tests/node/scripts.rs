@@ -76,7 +76,7 @@ fn files() -> Vec<PathBuf> {
 }
 
 /// The first failure of each file. A file's connections go to the nodes in turn.
-fn failures(nodes: &[Node], files: &[PathBuf], programs: &str) -> Vec<String> {
+fn failures(nodes: &[Node], files: &[PathBuf], shortcuts: &str) -> Vec<String> {
     let run = |(number, file): (usize, &PathBuf)| {
         let text = fs::read_to_string(file).unwrap();
         let options = text.lines().next().and_then(|line| line.strip_prefix("# database:")).unwrap_or_default();
@@ -85,7 +85,7 @@ fn failures(nodes: &[Node], files: &[PathBuf], programs: &str) -> Vec<String> {
         let connect = || {
             let settings =
                 format!("host=127.0.0.1 port={} user=postgres dbname=script_{number}", ports.next().unwrap());
-            let settings = format!("{settings} options='-c distdb.row_programs={programs}'");
+            let settings = format!("{settings} options='-c distdb.shortcuts={shortcuts}'");
             std::future::ready(Client::connect(&settings, NoTls).map(Connection).map_err(Failure))
         };
         Runner::new(connect).run_file(file).err().map(|error| error.display(false).to_string())
@@ -101,7 +101,7 @@ fn on_one_node() {
 }
 
 #[test]
-fn on_one_node_without_row_programs() {
+fn on_one_node_without_shortcuts() {
     let folder = Folder::new();
     let failures = failures(&[folder.start_with(&["--memory", "512MiB"]).unwrap()], &files(), "off");
     assert!(failures.is_empty(), "{}", failures.join("\n"));

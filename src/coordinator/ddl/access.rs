@@ -84,7 +84,7 @@ pub fn audit(execution: &mut Execution<'_>, define: &Define, parsed: &Parsed) {
     }
     let is_grant = matches!(define, Define::Access(statement) if statement.changes_grants());
     let mut event = connection.event(if is_grant { AuditKind::Grant } else { AuditKind::Ddl }, &parsed.redacted());
-    let pending = &mut connection.open_transaction().audited;
+    let pending = &mut connection.open_transaction().pending.audited;
     if pending.len() < PENDING_EVENTS_MAX {
         return pending.push(event);
     }

@@ -47,7 +47,7 @@ pub fn check_alone(execution: &Execution<'_>, statement: &str) -> Result<()> {
 pub fn has_changes(execution: &Execution<'_>) -> bool {
     let connection = &*execution.connection;
     connection.kv().is_some_and(|open| !open.participants().is_empty())
-        || connection.transaction.as_ref().is_some_and(|open| !open.deferred.is_empty())
+        || connection.transaction.as_ref().is_some_and(|open| open.pending.has_effects())
         || connection.temporary.is_changed()
         || connection.catalog_change().is_some_and(|change| *change.base != change.current.without_overlay())
 }

@@ -19,13 +19,12 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
-            catch_up::{catch_up_late, reads_latest},
-            read_ahead::may_read_keys,
+            admission::{Admitted, ahead::{may_read_ahead, may_run_ahead, within_time}, clock::{catch_up_late, reads_latest}},
         },
         state::connection::Connection,
     },
     error::Result,
-    kv::{Level, followers::has_followers, vouched},
+    kv::{Level, followers::has_followers, reads, vouched},
     rpc::{
         Reread,
         batch::{BatchAction, BatchPart, BatchResult, BatchStep, PartOutcome, add_step, run_parts},
@@ -37,10 +36,13 @@ use crate::{
         plan::Statement,
         program::{ChangeProgram, InsertProgram, Program, change::is_short, read::Arguments},
     },
+    tablet::reads::{BatchView, REPLY_BYTES},
     txn::{Broken, TableUse},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+/// The most statements in a batch that takes locks.
+pub const LOCKING_MEMBERS_MAX: usize = 64;
 /// How many further ids a row without a key tries, to lie on a tablet that the batch writes anyway.
 const NEARBY_TRIES_MAX: usize = 4;
 
@@ -49,7 +51,7 @@ const NEARBY_TRIES_MAX: usize = 4;
 pub struct BatchOutcome {
     /// Of the first statements.
     pub results: Vec<BatchResult>,
-    /// How many statements were fit to run together.
+    /// How many statements were fit to run together. Reads that a tablet has left out do not count: they have undone nothing.
     pub planned: usize,
 }
 
@@ -79,6 +81,8 @@ struct Member<'a> {
 struct Members<'a> {
     list: Vec<Member<'a>>,
     is_read_committed: bool,
+    /// One of them locks or changes its row.
+    has_locks: bool,
     /// The reads use the snapshot. Otherwise they get the latest rows.
     reads_snapshot: bool,
 }
@@ -108,53 +112,58 @@ pub fn is_batchable(statement: &Statement) -> bool {
     table_of(statement).is_some()
 }
 
-/// Whether the session's transaction, or the one that it would open, can take a batch.
-pub fn takes_batches(connection: &Connection) -> bool {
-    connection.transaction.as_ref().is_none_or(|open| !open.failed)
+/// Whether the session's transaction, or the one that it would open, can take a batch that locks or changes rows.
+pub fn takes_locks(connection: &Connection) -> bool {
+    may_run_ahead(connection)
         && !connection.settings.is_read_only()
-        && connection.catalog_change().is_none()
         && connection.core.shard.router().is_enabled(Feature::RowPrograms)
 }
 
-/// Runs the session's next statement together with those that follow it, all with current plans. It leaves a single one alone.
+/// Runs the session's next statement together with those that follow it. It leaves a single one alone.
 pub async fn run_batch<'a>(
     execution: &mut Execution<'_>,
-    (first, values): (&'a Statement, &[Value]),
-    following: impl Iterator<Item = (&'a Statement, Vec<Value>)>,
+    (first, values): (&'a Admitted, &[Value]),
+    following: impl Iterator<Item = (&'a Admitted, Vec<Value>)>,
 ) -> Result<BatchOutcome> {
-    let version = execution.connection.committed_catalog_version();
+    let version = execution.state.admission.catalog();
     let mut members = Members::of(execution, std::iter::once((first, values.to_vec())).chain(following));
     let declined = BatchOutcome { results: Vec::new(), planned: members.list.len() };
     if declined.planned < 2 {
         return Ok(declined);
     }
+    let only_reads = !members.has_locks;
+    members.reads_snapshot |= only_reads;
     if members.reads_snapshot && reads_latest(execution) {
         match boxed(catch_up_late(execution, first, values)).await {
             Err(error) if error.is_stale_catalog() => return Ok(declined),
             caught_up => caught_up?,
         }
     }
-    let first = execution.read_view().statement;
+    let view = execution.read_view();
     let is_current = |connection: &Connection| connection.committed_catalog_version() == version;
     // Otherwise each statement has to check that the snapshot shows its table and its row.
-    let connection = &mut *execution.connection;
-    if connection.lags || !is_current(connection) || !connection.open_transaction().made.is_of(version) {
+    if execution.connection.lags || !is_current(execution.connection) {
         return Ok(declined);
     }
-    execution.begin_plan_checks(version);
-    let (parts, core) = (members.parts(execution), execution.connection.core.clone());
-    execution.end_plan_checks();
-    let outcomes = execution.connection.cancel.race(run_parts(core.shard.router(), parts)).await?;
-    let settled = members.take_results(outcomes);
+    let (core, mut settled) = (execution.connection.core.clone(), Vec::new());
+    if only_reads && (view.transaction.is_none() || core.shard.transactions().is_broken(Broken::IgnoresPipelineOrder)) {
+        let view = BatchView { snapshot: view.snapshot, is_latest: false, catalog: version };
+        execution.connection.cancel.race(boxed(members.read_snapshot(execution.connection, view))).await?;
+    } else if core.shard.router().is_enabled(Feature::RowPrograms) {
+        execution.begin_plan_checks(version);
+        let parts = members.parts(execution);
+        execution.end_plan_checks();
+        settled = members.take_results(execution.connection.cancel.race(run_parts(core.shard.router(), parts)).await?);
+    }
     // The holder of a lock may have changed the tables of the later statements.
     let done_max = if is_current(execution.connection) { usize::MAX } else { 1 };
     let done = members.list.iter().take(done_max).take_while(|member| member.result.is_some()).count();
     let has_effect = |it: &Member<'_>| it.locks() && (it.result.is_some() || !settled.contains(&it.tablet));
     let tablets = BTreeSet::from_iter(members.list.drain(done..).filter(has_effect).map(|member| member.tablet));
     if !tablets.is_empty() && !core.shard.transactions().is_broken(Broken::KeepsBatchAfterConflict) {
-        boxed(undo(execution, first + done as u32, tablets)).await?;
+        boxed(undo(execution, view.statement + done as u32, tablets)).await?;
     }
-    Ok(BatchOutcome { results: members.keep(execution), planned: declined.planned })
+    Ok(BatchOutcome { results: members.keep(execution), planned: if only_reads { done } else { declined.planned } })
 }
 
 impl Member<'_> {
@@ -165,10 +174,10 @@ impl Member<'_> {
 
 impl<'a> Members<'a> {
     /// As many of the first statements as may run together.
-    fn of(execution: &mut Execution<'_>, statements: impl Iterator<Item = (&'a Statement, Vec<Value>)>) -> Members<'a> {
+    fn of(execution: &mut Execution<'_>, statements: impl Iterator<Item = (&'a Admitted, Vec<Value>)>) -> Members<'a> {
         let is_read_committed = execution.connection.open_transaction().kv.level() == Level::ReadCommitted;
         let list = Vec::with_capacity(statements.size_hint().0);
-        let mut members = Members { list, is_read_committed, reads_snapshot: !is_read_committed };
+        let mut members = Members { list, is_read_committed, has_locks: false, reads_snapshot: !is_read_committed };
         let mut context = execution.context(Vec::new());
         execution.state.context = None;
         for (statement, values) in statements {
@@ -182,6 +191,7 @@ impl<'a> Members<'a> {
     }
 
     fn push(&mut self, kind: Kind, table: &'a Table, (tablet, key): (TabletId, Vec<u8>), action: Option<BatchAction>) {
+        self.has_locks |= action.is_some();
         self.list.push(Member { kind, table, tablet, key, action, returned: Vec::new(), result: None });
     }
 
@@ -189,9 +199,15 @@ impl<'a> Members<'a> {
     fn add(&mut self, execution: &Execution<'_>, statement: &'a Statement, context: &Context) -> Option<()> {
         let (table, kv) = (table_of(statement)?, execution.connection.core.shard.kv());
         let keyspace = context.session.catalog.keyspace(table.keyspace).filter(|it| !has_followers(kv, it))?;
-        match statement.program.as_ref()? {
+        let program = statement.program.as_ref()?;
+        let is_read = matches!(program, Program::Read(read) if read.lock.is_none());
+        let is_full = self.list.len() >= LOCKING_MEMBERS_MAX && (self.has_locks || !is_read);
+        if is_full || !is_read && !takes_locks(execution.connection) {
+            return None;
+        }
+        match program {
             Program::Insert(program) => self.add_insert(execution, program, context),
-            Program::Read(program) if program.lock.is_none() => {
+            Program::Read(program) if is_read => {
                 let row = program.plain_key()?.locate(Arguments::of(&context.parameters), keyspace)?;
                 self.add_read(execution.connection, table, row)
             }
@@ -237,17 +253,30 @@ impl<'a> Members<'a> {
         table: &'a Table,
         (tablet, key): (TabletId, Vec<u8>),
     ) -> Option<()> {
-        may_read_keys(connection).then_some(())?;
-        let is_locked = self.list.iter().any(|member| member.locks() && member.key == key);
+        may_read_ahead(connection).then_some(())?;
+        let is_locked = self.has_locks && self.list.iter().any(|member| member.locks() && member.key == key);
         if self.is_read_committed && !is_locked && self.list.iter().any(|member| member.tablet != tablet) {
             let ignores_locks = connection.core.shard.transactions().is_broken(Broken::ReadsBeforeLocks);
-            if self.list.iter().any(Member::locks) && !ignores_locks {
+            if self.has_locks && !ignores_locks {
                 return None;
             }
             self.reads_snapshot = true;
         }
         self.push(if is_locked { Kind::LockedRead } else { Kind::Read }, table, (tablet, key), None);
         Some(())
+    }
+
+    /// Reads the rows for a transaction without writes. The tablets of a core then confirm their leadership in one round.
+    async fn read_snapshot(&mut self, connection: &Connection, view: BatchView) -> Result<()> {
+        let keys = Vec::from_iter(self.list.iter_mut().map(|member| (member.tablet, std::mem::take(&mut member.key))));
+        let fetched = within_time(connection, reads::fetch(connection.core.shard.kv(), view, &keys)).await;
+        let mut bytes = 0;
+        for ((member, (_, key)), fetched) in self.list.iter_mut().zip(keys).zip(fetched) {
+            let Some(fetched) = fetched.filter(|_| bytes < REPLY_BYTES) else { break };
+            bytes += fetched.value.as_ref().map_or(0, Vec::len);
+            (member.key, member.result) = (key, Some(BatchResult::Row(fetched.value)));
+        }
+        Ok(())
     }
 
     /// Numbers the statements, and sorts them by tablet.

@@ -9,7 +9,7 @@ use crate::{
     catalog::Table,
     coordinator::execution::{
         Execution,
-        catch_up::reads_latest,
+        admission::clock::reads_latest,
         write::{batch_for, route_writes, send_writes},
     },
     error::{Effect, Error, Result},
@@ -85,7 +85,7 @@ impl Run<'_> {
         let connection = &*execution.connection;
         connection.cancel.check()?;
         let router = connection.core.shard.router();
-        let (clock, catalog) = (router.tablets().clock().now(), execution.state.planned_with);
+        let (clock, catalog) = (router.tablets().clock().now(), execution.state.admission.catalog());
         let call = CommitByProgram { step: self.step.clone(), clock, catalog, lock_timeout: connection.lock_timeout() };
         // Not raced against a cancel: once it is sent its outcome must be known.
         match router.call(self.tablet, call).await {

@@ -8,7 +8,7 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
-            catch_up::current_plan,
+            admission::{Admitted, Entry, admit},
             locking::locks_of,
             plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
         },
@@ -58,9 +58,9 @@ pub fn holds_tables(statement: &Statement, connection: &Connection) -> bool {
 }
 
 /// Waits for schema changes of those tables and keeps later ones out. Returns a plan for the tables as they are then.
-pub async fn hold_tables(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<Arc<Statement>> {
+pub async fn hold_tables(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value], entry: Entry) -> Result<Admitted> {
     'plan: for _ in 0..PLAN_TRIES_MAX {
-        let statement = current_plan(execution, plan, values).await?;
+        let statement = admit(execution, plan, values, entry).await?;
         let (cancel, timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
         let mut is_current = true;
         for table in tables_to_hold(&statement, execution.connection) {

@@ -35,14 +35,14 @@ use crate::{
     catalog::Table,
     coordinator::execution::{
         Execution,
-        catch_up::{before_nested_reads, reads_latest},
+        admission::{Admitted, clock::{before_nested_reads, reads_latest}},
         kept::Kept,
         visibility::restart_command,
     },
     error::{Error, Result},
     sql::{
         expr::Context,
-        plan::{Body, Statement},
+        plan::Body,
         program::{Program, change::Applied},
     },
 };
@@ -51,7 +51,7 @@ use std::sync::Arc;
 /// Runs a change by its row program, or else by its plan. Gives the number of changed rows, and what RETURNING asks for.
 pub async fn run_statement(
     execution: &mut Execution<'_>,
-    statement: &Statement,
+    statement: &Admitted,
     context: &Arc<Context>,
 ) -> Result<(u64, Kept)> {
     match &statement.program {

@@ -12,7 +12,7 @@ use crate::{
     },
     catalog::{Catalog, Table},
     coordinator::execution::{
-        Execution, StatementState,
+        Execution,
         held_rows::before_effect,
         kept::Kept,
         nested::deeper,
@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 /// Whether the statement is a whole transaction whose commit concerns nothing but its rows. It then need not open one.
 pub fn commits_alone(execution: &Execution<'_>) -> bool {
-    execution.is_autocommit() && execution.connection.has_only_rows_pending()
+    execution.is_autocommit() && execution.may_commit_in_call()
 }
 
 /// The result of a statement that has changed one row, from the values of RETURNING.
@@ -63,9 +63,8 @@ pub async fn insert_row(
         return Ok(changed_one(statement, returned));
     }
     let may_commit =
-        execution.state.last_in_batch && execution.connection.transaction.as_ref().is_none_or(|it| !it.explicit);
+        execution.state.admission.ends_transaction();
     let unsent = match tablet {
-        _ if !program.is_plain && execution.state.has_effects() => Ok(Some(writes)),
         Some(tablet) if commits_alone(execution) => commit(execution, table, tablet, writes).await,
         Some(tablet) if !may_commit => {
             buffer(execution, (&context.session.catalog, table), tablet, writes).await.map(|()| None)
@@ -109,9 +108,8 @@ pub async fn writes_to_hold(
     let row = new_row(execution, program, context).await?;
     if program.results(&row, context).is_none() {
         before_effect(execution).await?;
-        let (made, planned_with) =
-            (execution.connection.made_by_now(), execution.connection.committed_catalog_version());
-        let mut state = Box::new(StatementState { made, planned_with, ..deeper(execution)? });
+        let mut state = Box::new(deeper(execution)?);
+        state.admission.renew(execution.connection);
         let mut inner = Execution { connection: execution.connection, state: &mut state };
         return boxed(insert_by_plan(&mut inner, (statement, table), row, context)).await.map(|_| None);
     }

@@ -57,7 +57,7 @@ pub async fn insert_child(
     parents: Vec<ParentRow<'_>>,
 ) -> Result<()> {
     let router = execution.connection.core.shard.router();
-    let may_commit = can_commit(execution) && !execution.state.has_effects() && router.is_enabled(Feature::RowPrograms);
+    let may_commit = can_commit(execution) && router.is_enabled(Feature::RowPrograms);
     if let Some(tablet) = tablet.filter(|tablet| may_commit && parents.iter().all(|it| it.tablet == *tablet)) {
         let snapshot = router.tablets().own().begin_snapshot();
         let tables = Vec::from_iter(parents.iter().map(|it| &*it.parent.table).chain([table]).map(TableUse::of));

@@ -15,7 +15,7 @@ pub async fn serve(execution: &mut Execution<'_>, wanted: CursorColumn) -> Resul
     let table = catalog.table(wanted.table).filter(|table| position < table.columns.len());
     let table = table.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())?;
     let cursor = execution.connection.cursor_rows.find(&wanted.cursor, execution.state.depth > 0)?;
-    let open = &execution.connection.open_transaction().cursors;
+    let open = &execution.connection.open_transaction().pending.cursors;
     let Some(usage) = cursor.usage.get().filter(|usage| open.contains(usage)) else {
         let message = format!("cursor \"{}\" is held from a previous transaction", wanted.cursor);
         return Err(Error::new(SqlState::INVALID_CURSOR_STATE, message).with_hint("Name the row by its primary key."));

@@ -6,7 +6,7 @@
 //! rows are run one after the other instead. So are those of an ordered scan of a range table, always. In a cluster, a
 //! short fragment runs once on each core instead (`starter.rs`). On a single node, a short scan needs no fragment (`program/scan.rs`).
 
-use super::followers::Followers;
+use super::admission::followers::Followers;
 use super::inner_plan::{InnerPlan, Parent, without_with_rows};
 use super::subplans::Correlated;
 use super::{

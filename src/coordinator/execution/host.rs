@@ -2,6 +2,7 @@
 
 use super::{
     Execution,
+    admission::Admitted,
     kept::Kept,
     nested::{Cursor, TriggerCall},
     plan::CachedPlan,
@@ -14,7 +15,6 @@ use crate::{
             Context,
             host::{self, HostCall},
         },
-        plan::Statement,
     },
 };
 use std::{
@@ -39,7 +39,7 @@ pub trait Runtime {
     fn change<'a>(
         &'a self,
         execution: &'a mut Execution<'_>,
-        statement: &'a Statement,
+        statement: &'a Admitted,
         context: &'a Arc<Context>,
     ) -> Served<'a, (u64, Kept)>;
 

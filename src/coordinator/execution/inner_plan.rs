@@ -3,7 +3,7 @@
 
 use super::{
     batched::may_be_spurious,
-    followers::Followers,
+    admission::followers::Followers,
     gather::{Place, Query},
     program::term::{self, Iterations},
 };

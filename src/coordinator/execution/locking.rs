@@ -1,6 +1,6 @@
 //! Serves the host calls for row locks, advisory locks and notifications.
 
-use super::{Execution, catch_up::before_nested_reads, nested::locks_rows};
+use super::{Execution, admission::clock::before_nested_reads, nested::locks_rows};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -44,7 +44,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             before_nested_reads(execution).await?;
             // A row that the cursor would leave out must not count toward its LIMIT.
             if let Some(usage) = execution.connection.cursor_rows.fetching_under_limit(execution.state.depth)
-                && execution.connection.transaction.as_ref().is_some_and(|open| open.cursors.contains(&usage))
+                && execution.connection.transaction.as_ref().is_some_and(|open| open.pending.cursors.contains(&usage))
                 && boxed(are_unchanged(execution, std::slice::from_ref(&key), usage.statement)).await? == [false]
             {
                 return Ok(Value::Bool(false));

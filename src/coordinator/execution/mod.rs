@@ -3,14 +3,13 @@
 //! An [`Execution`] is what INSERT, UPDATE, DELETE, COPY, DDL and ANALYZE are given. It knows no prepared statements and no
 //! portals, and it neither retries a statement nor ends an explicit transaction: the session does that.
 
+pub mod admission;
 pub(crate) mod backend;
 pub(crate) mod batched;
-pub mod catch_up;
 mod conflict_views;
 pub(crate) mod current_of;
 pub(crate) mod domains;
 pub mod explain;
-mod followers;
 pub mod gather;
 pub(super) mod given_statistics;
 pub mod held_rows;
@@ -33,7 +32,6 @@ pub mod plan;
 pub(crate) mod plan_size;
 pub(crate) mod program;
 pub mod read;
-pub mod read_ahead;
 mod reroute;
 mod rounds;
 pub mod sample;
@@ -57,7 +55,7 @@ pub mod write;
 use crate::{
     base::{batch::Batch, boxed::boxed, ids::TableId, time::Timestamp, value::Value},
     catalog::{Catalog, Table},
-    coordinator::state::{connection::Connection, settings::SettingValues, visibility::Made},
+    coordinator::state::{connection::Connection, settings::SettingValues},
     error::Result,
     kv,
     sql::{
@@ -68,6 +66,7 @@ use crate::{
     },
     txn::{ReadView, SchemaVersion},
 };
+use admission::{Admission, followers};
 use explain::Watch;
 use gather::{Place, Query};
 use std::{cell::Cell, rc::Rc, sync::Arc};
@@ -82,11 +81,9 @@ pub const READ_TRIES_MAX: u32 = 5;
 /// arrives, after the statement has started.
 #[derive(Default)]
 pub struct StatementState {
-    /// The storages and indexes that existed when it was planned.
-    pub made: Made,
-    /// The version of the committed catalog at that time.
-    pub planned_with: u64,
-    /// The same while leaders are to check it for its writes, and otherwise 0: see [`Execution::begin_plan_checks`].
+    pub admission: Admission,
+    /// The version of its catalog while leaders are to check that for its writes, and otherwise 0: see
+    /// [`Execution::begin_plan_checks`].
     pub checked_catalog: u32,
     /// Holds the side effects of its expressions until they are applied.
     pub context: Option<Arc<Context>>,
@@ -96,24 +93,13 @@ pub struct StatementState {
     pub watch: Option<Box<Watch>>,
     /// Its fragments run in the background class.
     pub in_background: bool,
-    /// No statement follows it in its batch, so an implicit transaction may commit with it.
-    pub last_in_batch: bool,
     pub ops: OpTally,
-    pub multi_use: MultiUse,
-    /// It may read its tables on this node's followers.
-    pub reads_followers: bool,
-    /// It reads Raft tables at this snapshot instead of a current one.
-    pub closed: Option<Rc<kv::closed::ClosedSnapshot>>,
-    /// The rows of the point reads that follow it in a pipeline.
-    pub ahead: read_ahead::ReadAhead,
     /// Serves host calls and nested statements.
     pub runtime: Option<Rc<dyn host::Runtime>>,
     /// How many statements and functions it is inside of.
     pub depth: u32,
     /// When the outermost of them came, in microseconds since the Unix epoch.
     pub outer_micros: Option<i64>,
-    /// Its plan reads nothing, so the clock was not brought up to date for it.
-    pub has_old_clock: bool,
     pub visibility: visibility::Visibility,
     /// The tables that it and the statements around it read or write. No nested statement may redefine them.
     pub tables_in_use: Vec<TableId>,
@@ -186,9 +172,20 @@ pub struct Execution<'a> {
 }
 
 impl Execution<'_> {
-    /// Whether the statement that is about to run is a transaction of its own.
+    /// Whether the statement is its whole transaction, and has not opened that. Only then may it do without a snapshot.
+    #[inline]
     pub fn is_autocommit(&self) -> bool {
-        self.connection.transaction.is_none() && self.state.last_in_batch
+        self.connection.transaction.is_none() && self.state.admission.ends_transaction()
+    }
+
+    /// Whether the call that brings the statement's last writes may commit them. Ask directly before that call, because the
+    /// statement's own functions and triggers may have given the commit more to do.
+    #[inline]
+    pub fn may_commit_in_call(&self) -> bool {
+        self.state.admission.ends_transaction()
+            && self.connection.has_shortcuts()
+            && self.connection.has_only_rows_pending()
+            && !self.state.has_effects()
     }
 
     /// Counts a read or write of the row with this user key, for the detection of hot spots.
@@ -284,7 +281,7 @@ impl Execution<'_> {
     pub fn schema_version(&self) -> Option<SchemaVersion> {
         // A DDL statement is bound again once its catalog is fixed.
         let is_defining = self.connection.catalog_change().is_some_and(|change| change.is_fixed());
-        let catalog = if is_defining { self.connection.committed_catalog_version() } else { self.state.planned_with };
+        let catalog = if is_defining { self.connection.committed_catalog_version() } else { self.state.admission.catalog() };
         Some(SchemaVersion { catalog, table: None })
     }
 
@@ -292,7 +289,7 @@ impl Execution<'_> {
     /// transaction's statements so far, not those that it is about to make.
     pub fn read_view(&mut self) -> ReadView {
         let schema = self.schema_version();
-        match self.state.multi_use {
+        match self.state.admission.multi_use() {
             // Each replica takes a snapshot of its own. One drawn here would be too old for the transaction's next statement.
             MultiUse::Only => ReadView { schema, ..ReadView::at(Timestamp::MIN) },
             MultiUse::None | MultiUse::Mixed => ReadView { schema, ..self.transaction().view() },
@@ -303,7 +300,7 @@ impl Execution<'_> {
     pub fn statement_view(&mut self) -> ReadView {
         let view = self.read_view();
         match self.state.visibility.command() {
-            Some(statement) if self.state.multi_use != MultiUse::Only => ReadView { statement, ..view },
+            Some(statement) if self.state.admission.multi_use() != MultiUse::Only => ReadView { statement, ..view },
             _ => view,
         }
     }
@@ -313,9 +310,8 @@ impl Execution<'_> {
         let open = self.connection.open_transaction();
         open.kv.planned_with = self.state.checked_catalog;
         if open.kv.snapshot().is_none() {
-            open.made = self.state.made.clone();
-            // No later statement may inherit an old snapshot.
-            if let Some(closed) = self.state.closed.as_ref().filter(|_| self.state.last_in_batch) {
+            open.made = self.state.admission.made().clone();
+            if let Some(closed) = self.state.admission.closed() {
                 open.kv.replace_snapshot((Some(closed.snapshot().clone()), kv::ReadSet::default()));
             }
             open.kv.view();
@@ -384,7 +380,7 @@ impl Execution<'_> {
         query.followers = followers::Followers::of(self);
         query.reads_directly = !query.is_watched() && query.followers.is_none() && read::may_read_directly(self, &view);
         (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());
-        if self.state.multi_use != MultiUse::Only {
+        if self.state.admission.multi_use() != MultiUse::Only {
             query.remember(self.connection.open_transaction().kv.reads_mut());
         }
         Ok(query)

@@ -70,7 +70,10 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
         let message = format!("multi-leader table \"{}\" was changed in this transaction", changed.name);
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("COMMIT before you use its rows."));
     }
-    connection.commit().await.map(|()| true)
+    connection.hold_settings();
+    let committed = connection.commit().await;
+    connection.resume_transaction();
+    committed.map(|()| true)
 }
 
 /// A transaction block reads the current rows, with a notice. That would break the guarantee of SERIALIZABLE.
@@ -111,7 +114,7 @@ fn is_committed(connection: &Connection, table: &Arc<Table>) -> bool {
 
 /// Whether a statement may scan a multi-leader table that its transaction has written. Reads by key need no plan of their own.
 pub fn scans_own_writes(connection: &Connection, statement: &Statement) -> bool {
-    let Some(buffer) = connection.transaction.as_ref().and_then(|open| open.deferred.buffer()) else { return false };
+    let Some(buffer) = connection.transaction.as_ref().and_then(|open| open.pending.deferred.buffer()) else { return false };
     let is_by_key = match &statement.body {
         Body::PointRead(_) => true,
         Body::Insert(insert) => matches!(insert.input, Node::Values { .. }),

@@ -6,7 +6,7 @@
 
 use super::{
     Execution, StatementState,
-    catch_up::{before_nested_reads, current_plan},
+    admission::{Admitted, Entry, admit, clock::before_nested_reads},
     gather::Query,
     held_rows::{HeldRows, before_effect},
     host::runtime,
@@ -55,6 +55,7 @@ use std::{
     pin::Pin,
     rc::Rc,
     sync::Arc,
+    task::Poll,
 };
 
 /// Statements and functions within each other. Every poll passes through all levels, and is slow once they outgrow the thread's stack.
@@ -284,7 +285,7 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
     state.has_ended_transaction = execution.state.has_ended_transaction.clone().filter(|_| is_call);
     let starting = async {
         let mut inner = Execution { connection: execution.connection, state: &mut state };
-        let statement = current_plan(&mut inner, plan, &values).await?;
+        let statement = admit(&mut inner, plan, &values, Entry::INNER).await?;
         let locked = (wanted == CURSOR_ROWS && locks_rows(&statement))
             .then(|| CursorRow::new(Rc::new([]), &statement.body, inner.connection.core.shard.scratch().budget()));
         let started = match &statement.body {
@@ -319,7 +320,7 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
             _ if is_call => (0, run_call(&mut inner, &statement, values).await?, None),
             _ => start(&mut inner, &statement, values).await?,
         };
-        Ok((statement, locked, started))
+        Ok((Arc::clone(&statement), locked, started))
     };
     let (statement, locked, (rows, ready, query)) = with_stack(Box::pin(starting)).await?;
     Ok(Cursor { statement, usage: None, locked, passed: Passed::default(), memory: None, rows, ready, query, state })
@@ -401,10 +402,10 @@ pub async fn send_notices(connection: &Connection) -> Result<()> {
 
 async fn start(
     execution: &mut Execution<'_>,
-    statement: &Statement,
+    statement: &Admitted,
     values: Vec<Value>,
 ) -> Result<(u64, Kept, Option<Box<Query>>)> {
-    if let Some(batch) = try_read(execution, statement, &values) {
+    if let Poll::Ready(Some(batch)) = try_read(execution, statement, &values) {
         return Ok((batch.rows as u64, if batch.rows > 0 { Kept::of(batch) } else { Kept::default() }, None));
     }
     let context = statement_context(execution, statement, values).await?;
@@ -429,7 +430,7 @@ pub fn may_write(statement: &Statement) -> bool {
 /// Runs a query as the running statement until it ends or has `wanted` rows, and gives the number of its rows with the rows.
 pub async fn run_query(
     execution: &mut Execution<'_>,
-    statement: &Statement,
+    statement: &Admitted,
     values: Vec<Value>,
     wanted: u64,
 ) -> Result<(u64, Kept)> {
@@ -463,7 +464,7 @@ pub async fn run_query(
 }
 
 /// Runs CALL or DO as the running statement. The only value of its plan is a record of its outputs, which become its row.
-pub async fn run_call(execution: &mut Execution<'_>, statement: &Statement, values: Vec<Value>) -> Result<Kept> {
+pub async fn run_call(execution: &mut Execution<'_>, statement: &Admitted, values: Vec<Value>) -> Result<Kept> {
     let row = run_query(execution, statement, values, ALL_ROWS).await?.1.pop().await?.map(|batch| row_of(&batch, 0));
     let Some([Value::Record(outputs)]) = row.as_deref() else { return Ok(Kept::default()) };
     let mut batch =

@@ -15,16 +15,16 @@ pub async fn serve(execution: &mut Execution<'_>, call: OutcomeCall) -> Result<V
         OutcomeCall::Id => {
             // A statement on multi-leader tables alone has no commit, and must work without the system tablet.
             let is_recorded =
-                execution.state.multi_use != MultiUse::Only && kv.router().is_enabled(Feature::IntegrityChecks);
+                execution.state.admission.multi_use() != MultiUse::Only && kv.router().is_enabled(Feature::IntegrityChecks);
             let open = execution.connection.open_transaction();
             let id = open.kv.id();
-            if is_recorded && open.outcome.is_none() {
-                open.outcome = Some(cancel.race(OutcomeRow::create(&kv, id)).await?);
+            if is_recorded && open.pending.outcome.is_none() {
+                open.pending.outcome = Some(cancel.race(OutcomeRow::create(&kv, id)).await?);
             }
             Ok(Value::Int8(id.0 as i64))
         }
         OutcomeCall::IdIfAssigned => {
-            let open = execution.connection.transaction.as_ref().filter(|open| open.outcome.is_some());
+            let open = execution.connection.transaction.as_ref().filter(|open| open.pending.outcome.is_some());
             match open.is_some() || execution.connection.kv().is_some_and(|kv| !kv.participants().is_empty()) {
                 true => boxed(serve(execution, OutcomeCall::Id)).await,
                 false => Ok(Value::Null),

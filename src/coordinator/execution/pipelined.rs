@@ -12,22 +12,21 @@
 
 use super::{
     Execution,
-    catch_up::{current_plan, visible_plan},
+    admission::{Admitted, ahead::{may_read_ahead, within_time}},
     gather::{Place, Query},
     key_batches::KeyBatches,
-    plan::CachedPlan,
     program::{self, Mode, Reads, Run},
     read::{self, reads_raft_only},
-    read_ahead::is_possible,
     short::is_short,
 };
 use crate::{
     base::{batch::Batch, boxed::boxed, ids::TabletId, join::join_all, time::Timestamp, value::Value},
     coordinator::state::{
-        connection::{Connection, Preemptible},
+        connection::Connection, preemptible::Preemptible,
         shared::Core,
     },
     error::{Error, Result},
+    kv::Level,
     rpc::Reread,
     sql::{
         execute::memory::Held,
@@ -52,12 +51,9 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The most statements that run by themselves after attempts that have gained nothing.
 const PAUSE_MAX: u32 = 64;
 
-/// The queries that follow the running statement, and their rows.
+/// The rows of the queries that follow the running statement.
 #[derive(Default)]
 pub struct QueriesAhead {
-    /// Not run yet, with the version of the catalog that they were planned with.
-    expected: Vec<ExpectedQuery>,
-    catalog: u64,
     done: VecDeque<Job>,
     /// That of the transaction whose rows they are.
     snapshot: Option<Timestamp>,
@@ -67,15 +63,9 @@ pub struct QueriesAhead {
     next_pause: u32,
 }
 
-/// A query with its parameters.
-pub struct ExpectedQuery {
-    statement: Arc<Statement>,
-    values: Vec<Value>,
-}
-
 /// One query that runs ahead.
 struct Job {
-    statement: Arc<Statement>,
+    statement: Admitted,
     context: Arc<Context>,
     /// Until it runs, unless it runs as a program.
     query: Option<Box<Query>>,
@@ -136,15 +126,10 @@ fn is_plain_join(keys: &[(Expr, Expr)], residual: Option<&Expr>) -> bool {
     keys.iter().flat_map(|(one, other)| [one, other]).chain(residual).all(is_plain)
 }
 
-impl ExpectedQuery {
-    /// `None` unless the query can run ahead. So the session has the privileges for it.
-    pub fn of(connection: &Connection, plan: &CachedPlan, values: Vec<Value>) -> Option<ExpectedQuery> {
-        let statement = plan.cached(connection).filter(|it| plan.is_short() && reads_raft_only(connection, it))?;
-        if statement.wants_values() {
-            return None;
-        }
-        Some(ExpectedQuery { statement, values })
-    }
+/// Whether the next queries of a session can share a snapshot.
+pub fn may_share_snapshot(connection: &Connection) -> bool {
+    may_read_ahead(connection)
+        && connection.kv().is_none_or(|open| open.level() != Level::ReadCommitted && open.participants().is_empty())
 }
 
 impl QueriesAhead {
@@ -155,21 +140,39 @@ impl QueriesAhead {
         (!is_paused).then_some(self.window.unwrap_or(QUERIES_MAX))
     }
 
-    /// Announces the queries that directly follow the next statement.
-    pub fn expect(&mut self, queries: Vec<ExpectedQuery>, catalog: u64) {
-        (self.expected, self.catalog) = (queries, catalog);
-    }
-
-    /// Whether it has neither rows nor queries to run.
+    /// Whether it has no rows.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.expected.is_empty() && self.done.is_empty()
+        self.done.is_empty()
     }
 
-    /// Discards all rows and expected queries.
+    /// Discards all rows.
     pub fn clear(&mut self) {
-        self.expected.clear();
         self.done.clear();
+    }
+
+    /// Runs the admitted statement and the short queries behind it, and keeps their rows. Fails only if it is cancelled.
+    pub async fn run(&mut self, execution: &mut Execution<'_>, queries: Vec<(Admitted, Vec<Value>)>) -> Result<()> {
+        if may_run(execution) {
+            let (jobs, snapshot) = run_jobs(execution, queries).await?;
+            self.keep(jobs, snapshot, execution.connection.core.shard.transactions().is_broken(Broken::IgnoresPipelineOrder));
+        }
+        Ok(())
+    }
+
+    /// The rows of the statement that starts. `None` if it has to run by itself.
+    pub fn take(&mut self, execution: &mut Execution<'_>, statement: &Admitted, values: &[Value]) -> Option<Vec<Batch>> {
+        let snapshot = execution.connection.kv().and_then(|open| open.snapshot()).map(|snapshot| snapshot.timestamp());
+        let has_snapshot = self.snapshot == snapshot && (snapshot.is_some() || execution.is_autocommit());
+        let job = self.done.pop_front()?;
+        if !has_snapshot || !Arc::ptr_eq(&job.statement, statement) || job.context.parameters != values {
+            // A session that gets a new plan with each Parse would run every batch in vain.
+            self.pause = PAUSE_MAX;
+            self.clear();
+            return None;
+        }
+        execution.state.context = Some(job.context);
+        job.rows
     }
 
     /// Keeps the jobs up to the first that has not succeeded.
@@ -185,49 +188,17 @@ impl QueriesAhead {
     }
 }
 
-/// The plan and the rows of the statement that starts. The first of a batch runs them all. `None` if it has to run by itself.
-pub async fn rows_of(
-    execution: &mut Execution<'_>,
-    plan: &CachedPlan,
-    values: &[Value],
-) -> Result<Option<(Arc<Statement>, Vec<Batch>)>> {
-    let others = std::mem::take(&mut execution.state.ahead.queries.expected);
-    let statement = if others.is_empty() {
-        visible_plan(execution, plan).await?
-    } else {
-        let statement = boxed(current_plan(execution, plan, values)).await?;
-        if let Some(first) =
-            ExpectedQuery::of(execution.connection, plan, values.to_vec()).filter(|_| may_run(execution))
-        {
-            boxed(run(execution, std::iter::once(first).chain(others).collect())).await?;
-        }
-        statement
-    };
-    let snapshot = execution.connection.kv().and_then(|open| open.snapshot()).map(|snapshot| snapshot.timestamp());
-    let has_snapshot = snapshot.is_some() || execution.is_autocommit();
-    let queries = &mut execution.state.ahead.queries;
-    let is_same = |job: &Job| Arc::ptr_eq(&job.statement, &statement) && job.context.parameters == values;
-    let Some(job) = queries.done.pop_front().filter(|job| has_snapshot && queries.snapshot == snapshot && is_same(job))
-    else {
-        queries.clear();
-        return Ok(None);
-    };
-    execution.state.context = Some(job.context);
-    Ok(job.rows.map(|rows| (statement, rows)))
-}
-
 /// Whether a snapshot of now suits the plans that were announced.
 fn may_run(execution: &Execution<'_>) -> bool {
-    let (connection, catalog) = (&*execution.connection, execution.state.ahead.queries.catalog);
-    is_possible(connection)
+    let connection = &*execution.connection;
+    may_share_snapshot(connection)
         && !connection.lags
-        && catalog == execution.state.planned_with
-        && catalog == connection.committed_catalog_version()
+        && execution.state.admission.catalog() == connection.committed_catalog_version()
         && !connection.core.shard.scratch().budget().has_many_results()
 }
 
-/// Runs queries at the same time, and keeps their rows. Fails only if the statement is cancelled.
-async fn run(execution: &mut Execution<'_>, queries: Vec<ExpectedQuery>) -> Result<()> {
+/// Runs queries at the same time. Gives them with the snapshot of their transaction, if they have one.
+async fn run_jobs(execution: &mut Execution<'_>, queries: Vec<(Admitted, Vec<Value>)>) -> Result<(Vec<Job>, Option<Timestamp>)> {
     let (core, fibers) = (execution.connection.core.clone(), execution.connection.preemptible());
     // In autocommit no transaction is opened, so that a statement which has to run by itself can still be retried.
     let own_snapshot = execution.is_autocommit().then(|| core.shard.transactions().begin_snapshot());
@@ -236,20 +207,19 @@ async fn run(execution: &mut Execution<'_>, queries: Vec<ExpectedQuery>) -> Resu
         None => execution.read_view(),
     };
     let mut jobs = Vec::with_capacity(queries.len());
-    for query in queries {
-        let Ok(job) = Job::new(execution, query, view, &fibers).await else { break };
+    for (statement, values) in queries {
+        if statement.wants_values() || !reads_raft_only(execution.connection, &statement) {
+            break;
+        }
+        let Ok(job) = Job::new(execution, (statement, values), view, &fibers).await else { break };
         jobs.push(job);
     }
     execution.state.context = None;
-    let batch_view = BatchView { snapshot: view.snapshot, is_latest: false, catalog: execution.state.planned_with };
+    let batch_view = BatchView { snapshot: view.snapshot, is_latest: false, catalog: execution.state.admission.catalog() };
     let batches = KeyBatches::new(core.shard.kv().clone(), batch_view);
     let running = or(run_all(&mut jobs, (&core, &batches, view)), batches.serve());
     let limited = async {
-        match execution.connection.time_left() {
-            // The tablets of later statements must not use up the time of this one.
-            Some(left) => core.shard.env().timeout(left / 4, running).await.unwrap_or_default(),
-            None => running.await,
-        }
+        within_time(execution.connection, running).await;
         Ok(())
     };
     execution.connection.cancel.race(limited).await?;
@@ -257,9 +227,7 @@ async fn run(execution: &mut Execution<'_>, queries: Vec<ExpectedQuery>) -> Resu
         let reads = execution.transaction().reads_mut();
         jobs.iter_mut().flat_map(|job| job.reads.drain(..)).for_each(|(tablet, read)| reads.add(tablet, read));
     }
-    let ignores_order = core.shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
-    execution.state.ahead.queries.keep(jobs, own_snapshot.is_none().then_some(view.snapshot), ignores_order);
-    Ok(())
+    Ok((jobs, own_snapshot.is_none().then_some(view.snapshot)))
 }
 
 /// What the jobs of a batch share.
@@ -279,13 +247,11 @@ async fn run_all(jobs: &mut [Job], shared: Shared<'_>) {
 impl Job {
     async fn new(
         execution: &mut Execution<'_>,
-        query: ExpectedQuery,
+        (statement, values): (Admitted, Vec<Value>),
         view: ReadView,
         fibers: &Preemptible,
     ) -> Result<Job> {
-        let ExpectedQuery { statement, values } = query;
         let is_program = program::of(&statement).is_some_and(|program| read::may_run(execution, program));
-        execution.connection.note_plan(&statement);
         let (context, connection) = (execution.context(values), &mut *execution.connection);
         let mut query = None;
         if let (Body::Query(node), false) = (&statement.body, is_program) {

@@ -2,11 +2,9 @@
 
 use super::{
     Execution,
-    catch_up::point_view,
-    followers::Followers,
+    admission::{Admitted, clock::point_view, followers::Followers},
     gather::Query,
     program::{self, Mode, Reads, Run, Stop},
-    read_ahead,
 };
 use crate::{
     base::{batch::Batch, boxed::boxed, features::Feature, time::Timestamp, value::Value},
@@ -40,32 +38,31 @@ pub fn is_read(statement: &Statement) -> bool {
 }
 
 /// The rows of a program that needs no context, if they are in the memory of this core. A batch without rows may have any columns.
-/// After `None` the statement has to go through [`start_read`], which also reports any error.
-pub fn try_read(execution: &mut Execution<'_>, statement: &Statement, parameters: &[Value]) -> Option<Batch> {
+/// It is pending if they are not, and `None` for any other statement. Both go through [`start_read`], which also reports any error.
+pub fn try_read(execution: &mut Execution<'_>, statement: &Admitted, parameters: &[Value]) -> Poll<Option<Batch>> {
     let program =
-        program::of(statement).filter(|program| program.is_plain && !program.evaluates && !program.reads_lists)?;
+        program::of(statement).filter(|program| program.is_plain && !program.evaluates && !program.reads_lists);
+    let Some(program) = program else { return Poll::Ready(None) };
     let (core, state) = (execution.connection.core.clone(), &*execution.state);
     let is_alone = is_alone(execution, program);
-    let is_possible = !state.reads_followers
-        && !state.ahead.has_expected()
+    let is_possible = !state.admission.reads_followers()
         && (is_alone || !program.has_scans && core.shard.control().is_clock_current())
         && (!program.may_prove_long() || !program.is_paused() && may_read_ranges(execution));
     if !is_possible {
-        return None;
+        return Poll::Ready(None);
     }
     execution.state.visibility.start(execution.connection.kv().map_or(0, |open| open.statement()));
     let catalog = execution.connection.catalog();
-    let mode = read_ahead::take(execution, program, parameters).map_or(Mode::Cached, Mode::Ahead);
+    let mode = Mode::Cached;
     let (view, _snapshot) = view_of(execution, program, is_alone);
     let reads = Reads::default();
     let mut run = Run { shard: &core.shard, catalog: &catalog, parameters, context: None, view, mode, reads };
     let polled = pin!(run.rows(program)).poll(&mut task::Context::from_waker(Waker::noop()));
     let Poll::Ready(Ok(rows)) = polled else {
-        execution.state.ahead.has_waited = true;
-        return None;
+        return Poll::Pending;
     };
     finish(execution, run, !is_alone, None);
-    Some(rows)
+    Poll::Ready(Some(rows))
 }
 
 /// Starts a read.
@@ -102,13 +99,13 @@ pub(super) fn locking_program<'s>(
     statement: &'s Statement,
     parameters: &[Value],
 ) -> Option<&'s ReadProgram> {
-    program::of(statement).filter(|it| it.locks && !execution.state.reads_followers && it.has_valid_limits(parameters))
+    program::of(statement).filter(|it| it.locks && !execution.state.admission.reads_followers() && it.has_valid_limits(parameters))
 }
 
 /// Whether this run of a statement is to use its program.
 pub(super) fn may_run(execution: &Execution<'_>, program: &ReadProgram) -> bool {
     // The followers of a leader-follower table each have their own snapshot, which the general path keeps track of.
-    let has_one_snapshot = program.is_point || !execution.state.reads_followers || execution.state.closed.is_some();
+    let has_one_snapshot = program.is_point || !execution.state.admission.reads_followers() || execution.state.admission.closed().is_some();
     has_one_snapshot && !program.locks && (!program.may_prove_long() || may_read_ranges(execution) && program.is_due())
 }
 
@@ -124,7 +121,7 @@ pub(super) fn may_read_directly(execution: &Execution<'_>, view: &ReadView) -> b
 
 fn may_read_ranges(execution: &Execution<'_>) -> bool {
     let (connection, shard) = (&*execution.connection, &execution.connection.core.shard);
-    !execution.state.reads_followers
+    !execution.state.admission.reads_followers()
         && !execution.state.in_background
         && !connection.lags
         // The tablets look the index up in the committed catalog.
@@ -136,7 +133,7 @@ fn may_read_ranges(execution: &Execution<'_>) -> bool {
 
 /// Whether a program needs no transaction: no later statement has to agree with what it reads.
 fn is_alone(execution: &Execution<'_>, program: &ReadProgram) -> bool {
-    execution.is_autocommit() && (program.is_point || !program.locks && execution.state.closed.is_none())
+    execution.is_autocommit() && (program.is_point || !program.locks && execution.state.admission.closed().is_none())
 }
 
 /// What a program reads at the leaders, and the snapshot that keeps those versions if no transaction does.
@@ -161,17 +158,12 @@ pub(super) async fn run_program(
 ) -> Result<Option<Batch>> {
     let (core, catalog) = (execution.connection.core.clone(), execution.connection.catalog());
     let parameters = &context.parameters[..];
-    if execution.state.ahead.has_expected() {
-        let cancel = execution.connection.cancel.clone();
-        cancel.race(Box::pin(read_ahead::fetch(execution, program, parameters))).await?;
-    }
-    let mode = match (read_ahead::take(execution, program, parameters), Followers::of(execution)) {
+    let mode = match Followers::of(execution) {
         _ if program.chain.source.table.is_multi() => Mode::Replicas(Box::new(execution.connection.replicas())),
-        (Some(row), _) => Mode::Ahead(row),
-        (None, Some(followers)) => Mode::Followers(followers),
-        (None, None) => Mode::Leaders,
+        Some(followers) => Mode::Followers(followers),
+        None => Mode::Leaders,
     };
-    let (is_at_leaders, is_alone) = (matches!(mode, Mode::Leaders | Mode::Ahead(_)), is_alone(execution, program));
+    let (is_at_leaders, is_alone) = (matches!(mode, Mode::Leaders), is_alone(execution, program));
     let (view, _snapshot) = match is_at_leaders {
         true => view_of(execution, program, is_alone),
         false => (ReadView { schema: execution.schema_version(), ..ReadView::at(Timestamp::MAX) }, None),
@@ -202,7 +194,7 @@ fn finish(execution: &mut Execution<'_>, run: Run<'_>, is_recorded: bool, contex
 }
 
 /// Whether a statement that is about to run would need the timestamp oracle, and [`read_without_oracle`] may do instead.
-pub fn may_skip_oracle(execution: &Execution<'_>, statement: &Statement) -> bool {
+pub(super) fn may_skip_oracle(execution: &Execution<'_>, statement: &Statement) -> bool {
     let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
     // Any later statement of a transaction would read at this one's snapshot.
     execution.is_autocommit()
@@ -224,10 +216,10 @@ pub fn may_skip_oracle(execution: &Execution<'_>, statement: &Statement) -> bool
 /// snapshot (`kv/reads.rs`). After `None` nothing has happened.
 pub async fn read_without_oracle(
     execution: &mut Execution<'_>,
-    statement: &Statement,
+    statement: &Admitted,
     values: &[Value],
 ) -> Option<Batch> {
-    let program = program::of(statement).filter(|_| may_skip_oracle(execution, statement))?;
+    let program = program::of(statement).filter(|_| execution.state.admission.skips_oracle())?;
     let (core, context) = (execution.connection.core.clone(), execution.context(values.to_vec()));
     let (view, _snapshot) = view_of(execution, program, true);
     let (mode, reads) = (Mode::Latest { has_read: false, has_newer: false }, Reads::default());
@@ -249,4 +241,31 @@ pub fn reads_raft_only(connection: &Connection, statement: &Statement) -> bool {
         let keyspace = catalog.table(*table).and_then(|table| catalog.keyspace(table.keyspace));
         keyspace.is_some_and(|keyspace| !has_followers(kv, keyspace))
     })
+}
+
+/// The program of a statement that does nothing but read one row by key.
+pub fn plain_read(statement: &Statement) -> Option<&ReadProgram> {
+    program::of(statement).filter(|program| program.plain_key().is_some())
+}
+
+/// The result of a [`plain_read`] whose row a batch has read and recorded.
+pub async fn result_of_row(
+    execution: &mut Execution<'_>,
+    statement: &Statement,
+    parameters: &[Value],
+    row: Option<Vec<u8>>,
+) -> Result<Batch> {
+    let not_plain = || Error::internal("a batch has read for a statement that is no point read");
+    let program = plain_read(statement).ok_or_else(not_plain)?;
+    let source = &program.chain.source;
+    if program.chain.steps.is_empty() {
+        let mut batch = source.batch(1);
+        return row.iter().try_for_each(|row| source.push(row, &mut batch)).map(|()| batch);
+    }
+    let context = program.evaluates.then(|| execution.context(parameters.to_vec()));
+    let (shard, catalog) = (&execution.connection.core.shard, execution.connection.catalog());
+    let (view, mode, reads) = (ReadView::at(Timestamp::MAX), Mode::Ahead(row), Reads::default());
+    let mut run = Run { shard, catalog: &catalog, parameters, context: context.as_deref(), view, mode, reads };
+    let rows = execution.connection.cancel.race(Box::pin(async { Ok(run.rows(program).await) })).await?;
+    rows.map_err(|stop| if let Stop::Failed(error) = stop { error } else { not_plain() })
 }

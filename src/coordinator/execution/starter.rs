@@ -1,7 +1,7 @@
 //! Starts the fragments of a query on their tablets, or reads a short scan without them.
 
 use super::{
-    followers::Followers,
+    admission::followers::Followers,
     gather::Feed,
     multi::ScannedReplicas,
     program::scan::{self, Extent},

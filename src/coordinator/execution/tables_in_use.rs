@@ -33,18 +33,18 @@ pub fn add(state: &mut StatementState, table: TableId) {
 /// Records the tables of a cursor that has just begun, until the result is dropped. `WHERE CURRENT OF` may ask for rows of `followed`.
 pub fn note_cursor(connection: &mut Connection, query: &Statement, followed: Vec<TableId>) -> Rc<CursorUse> {
     let open = connection.open_transaction();
-    open.cursors.open(tables_needing(query, ROW_PRIVILEGES).collect(), followed, open.kv.statement())
+    open.pending.cursors.open(tables_needing(query, ROW_PRIVILEGES).collect(), followed, open.kv.statement())
 }
 
 /// Whether `WHERE CURRENT OF` may ask for rows of a table.
 pub fn is_followed(connection: &Connection, table: TableId) -> bool {
-    connection.transaction.as_ref().is_some_and(|open| open.cursors.follows(table))
+    connection.transaction.as_ref().is_some_and(|open| open.pending.cursors.follows(table))
 }
 
 /// After a DDL statement: fails with 55006 if a table that is in use differs from its definition in `before`.
 pub fn check_unchanged(execution: &Execution<'_>, before: &Catalog, command: &str) -> Result<()> {
     let after = execution.connection.catalog();
-    let of_cursors = execution.connection.transaction.as_ref().map(|open| open.cursors.tables()).unwrap_or_default();
+    let of_cursors = execution.connection.transaction.as_ref().map(|open| open.pending.cursors.tables()).unwrap_or_default();
     let changed = |ids: &[TableId], is_alike: fn(&Table, &Table) -> bool| {
         let mut tables = ids.iter().filter_map(|id| before.table(*id));
         tables.find(|old| after.table(old.id).is_none_or(|new| !is_alike(old, new)))

@@ -41,11 +41,8 @@ pub async fn route_writes(execution: &mut Execution<'_>, batch: &mut WriteBatch,
 
 /// Sends what a statement has left. If that is all of an implicit transaction and goes to one tablet, it commits in the same hop.
 pub async fn deliver_writes(execution: &mut Execution<'_>, batch: &mut WriteBatch) -> Result<()> {
-    let may_commit = execution.state.last_in_batch && !execution.connection.open_transaction().explicit;
     // Not raced against a cancel: once it is sent its outcome must be known.
-    if may_commit
-        && !execution.state.has_effects()
-        && execution.connection.has_only_rows_pending()
+    if execution.may_commit_in_call()
         && execution.transaction().try_commit_with(batch).await.map_err(|it| execution.connection.named(it))?
     {
         execution.connection.end_committed_transaction();

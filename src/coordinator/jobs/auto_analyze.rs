@@ -84,7 +84,7 @@ async fn analyze_in_background(core: &Rc<Core>, table: TableId) -> Result<()> {
     let Some(database) = database else { return Ok(()) };
     let startup = Startup { user: "distdb".into(), database: database.name.clone(), ..Startup::default() };
     let mut connection = Connection::open(core.clone(), &Principal::trusted(), startup)?;
-    let mut state = StatementState { in_background: true, last_in_batch: true, ..StatementState::default() };
+    let mut state = StatementState { in_background: true, ..StatementState::default() };
     let mut execution = Execution { connection: &mut connection, state: &mut state };
     let outcome = analyze(&mut execution, &[AnalyzeTable { table, columns: Vec::new() }], false).await;
     if outcome.is_ok() {

@@ -162,7 +162,8 @@ async fn run(
         // A recursion may never have to wait on its way down.
         outer.connection.core.shard.env().yield_if_needed().await;
     }
-    (state.has_old_clock, state.held_rows, state.is_tentative) = (outer.state.has_old_clock, held_rows, is_tentative);
+    state.admission.share_clock(&outer.state.admission);
+    (state.held_rows, state.is_tentative) = (held_rows, is_tentative);
     let _outlines = OutlineKeeper::start();
     let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
     if is_plain && matches!(code.body, Body::Program(_)) {
@@ -197,7 +198,7 @@ async fn run(
     }
     // A caller that gets its snapshot back has not profited from a newer clock.
     if saved.is_none() {
-        outer.state.has_old_clock = state.has_old_clock;
+        outer.state.admission.share_clock(&state.admission);
     }
     visibility::restore_snapshot(outer.connection, saved);
     value.map_err(Error::without_position).and_then(|value| restored.map(|()| value))

@@ -6,7 +6,8 @@ use crate::{
         dml::writes_to_hold,
         execution::{
             held_rows::{HeldRow, RUNS_BEFORE_HOLDING, before_effect},
-            pinned, visibility,
+            admission::ahead::admit_ahead,
+            visibility,
         },
     },
     error::Result,
@@ -36,17 +37,15 @@ pub async fn hold(frame: &mut Frame<'_>, sql: &Sql) -> Result<bool> {
     visibility::next_statement(&mut frame.execution);
     let (plan, values) = frame.prepare(sql).await?;
     let execution = &mut frame.execution;
-    let Some(statement) = plan.cached(execution.connection) else { return Ok(false) };
+    let Some(statement) = admit_ahead(execution.connection, &plan) else { return Ok(false) };
     let Some(Program::Insert(program)) = &statement.program else { return Ok(false) };
-    let has_conflict = execution.connection.catalog_change().is_some_and(|change| change.check().is_err());
-    if !program.may_be_held || has_conflict || pinned::outdated(execution.connection).is_some() {
+    if !program.may_be_held {
         return Ok(false);
     }
     let held = execution.state.held_rows.get_or_insert_default().clone();
     if !held.admits(execution.connection, &program.table) {
         return Ok(false);
     }
-    execution.connection.note_plan(&statement);
     execution.connection.check_writable(statement.body.command())?;
     let (context, drawn_before) = (execution.context(values), execution.connection.sequences.last());
     let writes = writes_to_hold(execution, (&statement, program), &context).await?;

@@ -27,6 +27,7 @@ use super::{
     dml::run_statement,
     execution::{
         Execution,
+        admission::Admitted,
         domains::DomainChecks,
         host::{Runtime, Served},
         kept::Kept,
@@ -39,7 +40,6 @@ use crate::{
     base::value::Value,
     sql::{
         expr::{Context, host::HostCall},
-        plan::Statement,
     },
 };
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
@@ -59,7 +59,7 @@ impl Runtime for Routines {
     fn serve<'a>(&'a self, execution: &'a mut Execution<'_>, call: HostCall) -> Served<'a, Value> {
         match call {
             HostCall::Sequence(call) => {
-                let is_for_multi = execution.state.multi_use == crate::sql::plan::MultiUse::Only;
+                let is_for_multi = execution.state.admission.multi_use() == crate::sql::plan::MultiUse::Only;
                 Box::pin(execution.connection.sequences.serve(execution.connection, call, is_for_multi))
             }
             HostCall::Subquery(number, context) => Box::pin(run_when_needed(execution, number, context)),
@@ -88,7 +88,7 @@ impl Runtime for Routines {
     fn change<'a>(
         &'a self,
         execution: &'a mut Execution<'_>,
-        statement: &'a Statement,
+        statement: &'a Admitted,
         context: &'a Arc<Context>,
     ) -> Served<'a, (u64, Kept)> {
         Box::pin(run_statement(execution, statement, context))

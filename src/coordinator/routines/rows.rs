@@ -95,7 +95,7 @@ impl RowReader {
         let (Some(locked), Some(batch)) = (&self.cursor.locked, &self.batch) else { return Ok(true) };
         // The loop of a procedure may outlast its transaction.
         let open = execution.connection.transaction.as_ref();
-        if !open.zip(locked.usage.get()).is_some_and(|(open, usage)| open.cursors.contains(usage)) {
+        if !open.zip(locked.usage.get()).is_some_and(|(open, usage)| open.pending.cursors.contains(usage)) {
             return Ok(true);
         }
         let row = without_changed_rows(execution, locked, batch.slice(self.taken - 1, 1)).await?;

@@ -32,9 +32,8 @@ pub(super) async fn after_statement(session: &mut Session, is_unseen: bool) -> R
     if !session.connection.granted.is_pending() {
         return Ok(());
     }
-    let state = &session.state;
     let may_run_again = is_unseen && can_be_undone(session);
-    let is_last = state.last_in_batch && session.connection.transaction.as_ref().is_none_or(|open| !open.explicit);
+    let is_last = session.last_in_batch && !session.connection.is_in_block();
     // Boxed: every statement would have to have room for it.
     boxed(follow(session, may_run_again, is_last)).await
 }
@@ -49,18 +48,17 @@ pub(super) async fn explain(session: &mut Session, error: Error) -> Error {
 
 fn can_be_undone(session: &Session) -> bool {
     let has_committed = session.state.has_ended_transaction.as_ref().is_some_and(|has_ended| has_ended.get());
-    !has_committed && session.state.multi_use == MultiUse::None
+    !has_committed && session.state.admission.multi_use() == MultiUse::None
 }
 
 async fn follow(session: &mut Session, may_run_again: bool, is_last: bool) -> Result<()> {
     // The writes of such a statement are stored already.
-    if session.state.multi_use == MultiUse::Only {
+    if session.state.admission.multi_use() == MultiUse::Only {
         session.connection.transaction.iter_mut().for_each(|open| open.kv.forget_statement_locks());
     }
     if session.portals.has_open_cursor() {
         return session.connection.keep_snapshot().await;
     }
-    // Rows that a pipeline has read ahead belong to the old snapshot.
-    session.state.ahead.clear();
+    session.shortcuts.discard_queries();
     session.connection.follow_locks(may_run_again, is_last).await
 }

@@ -14,14 +14,13 @@ use super::{
     run::{self, Run},
     scroll::Scroll,
     tag::Tag,
-    utility::is_in_block,
 };
 use crate::{
     base::{batch::Batch, boxed::boxed, limits, sqlstate::SqlState, types::DataType, value::Value},
     coordinator::{
         dml::copy_lock::hold_tables,
         execution::{
-            catch_up::current_plan,
+            admission::{Entry, admit},
             kept::Kept,
             locking::{locks_on_fetch, without_changed_rows},
             nested::{locks_rows, next_recorded},
@@ -74,7 +73,7 @@ pub(super) async fn declare_cursor(
     let Utility::Declare { name, scroll, is_held, statement: text } = utility else {
         return Err(Error::internal("another statement is run as DECLARE"));
     };
-    if !is_held && !is_in_block(session) {
+    if !is_held && !session.in_block {
         session.connection.in_block("DECLARE CURSOR")?;
     }
     if session.portals.get(name).is_some() {
@@ -109,14 +108,14 @@ pub(super) async fn declare_cursor(
     let current = session.connection.cursor_rows.open(name, fields, &portal.prepared.plan().last().body, budget);
     portal.current = Some(current.clone());
     session.portals.insert(name, portal);
-    let last_in_batch = session.state.last_in_batch;
+    let last_in_batch = session.last_in_batch;
     let begun = begin_portal(session, name).await;
     session.connection.cursor_rows.end_recording(Recording::default());
     begun?;
     current
         .usage
         .get_or_init(|| note_cursor(&mut session.connection, &prepared.plan().last(), current.updatable_tables()));
-    session.state.last_in_batch = last_in_batch;
+    session.last_in_batch = last_in_batch;
     Ok(())
 }
 
@@ -129,7 +128,7 @@ pub(super) async fn begin_portal(session: &mut Session, name: &str) -> Result<()
     let Some(values) = portal.values.take() else { return Ok(()) };
     let prepared = portal.prepared.clone();
     prepared.note_run();
-    session.state.last_in_batch = false;
+    session.last_in_batch = false;
     let run = begin_query(session, &prepared, values).await.inspect_err(|_| _ = session.portals.remove(name))?;
     if let Some(portal) = session.portals.get_mut(name) {
         (portal.suspended, portal.context) = (Some(run), session.state.context.take());
@@ -150,8 +149,8 @@ async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec
     }
     session.connection.start_statement();
     let statement = match locks_later {
-        true => boxed(hold_tables(&mut session.execution(), prepared.plan(), &values)).await?,
-        false => current_plan(&mut session.execution(), prepared.plan(), &values).await?,
+        true => boxed(hold_tables(&mut session.execution(), prepared.plan(), &values, Entry::INNER)).await?,
+        false => admit(&mut session.execution(), prepared.plan(), &values, Entry::INNER).await?,
     };
     let context = statement_context(&mut session.execution(), &statement, values).await?;
     match &statement.body {

@@ -9,11 +9,10 @@ use crate::{
 
 /// Commits the open transaction, which closes its portals. Cursors WITH HOLD stay.
 pub(super) async fn commit(session: &mut Session) -> Result<()> {
-    let Some(open) = &session.connection.transaction else { return Ok(()) };
-    if !open.constraints.is_empty()
-        || session.connection.temporary.acts_on_commit()
-        || session.portals.newly_held().next().is_some()
-    {
+    if session.connection.transaction.is_none() {
+        return Ok(());
+    }
+    if !session.connection.has_only_rows_pending() || session.portals.newly_held().next().is_some() {
         // Boxed: every commit would have to have room for it.
         return boxed(finish_and_commit(session)).await;
     }
@@ -44,7 +43,7 @@ async fn finish(session: &mut Session, held: &[String]) -> Result<()> {
     for name in held {
         read_ahead(session, name).await?;
     }
-    if session.connection.transaction.as_ref().is_some_and(|open| !open.constraints.is_empty()) {
+    if session.connection.transaction.as_ref().is_some_and(|open| !open.pending.constraints.is_empty()) {
         run_deferred(&mut session.execution()).await?;
     }
     if session.connection.temporary.acts_on_commit() {

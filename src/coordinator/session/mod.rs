@@ -8,10 +8,8 @@ pub mod admit;
 mod after_lock;
 mod cursor;
 pub(crate) mod ending;
-pub mod lookahead;
 mod own_writes;
 mod planning;
-pub(crate) mod point_reads;
 mod portals;
 pub mod prepared;
 mod progress;
@@ -21,10 +19,10 @@ mod retry;
 pub(crate) mod returned;
 mod run;
 mod scroll;
+pub mod shortcuts;
 mod statements;
 pub mod tag;
 mod utility;
-mod write_ahead;
 
 use super::vacuum;
 use crate::{
@@ -39,7 +37,7 @@ use crate::{
         value::Value,
     },
     coordinator::{
-        execution::{Execution, StatementState, kept::Kept},
+        execution::{Execution, StatementState, admission::{Clock, Entry}, kept::Kept},
         routines::Routines,
         state::{
             cancel::Timer,
@@ -59,7 +57,7 @@ use crate::{
 };
 use admit::memory_of_values;
 use cursor::begin_portal;
-use lookahead::{Lookahead, Reach};
+use shortcuts::{Shortcuts, lookahead::{self, Lookahead, Reach}, point_reads};
 use portals::{Portal, Portals, cannot_be_run};
 use prepared::Prepared;
 use protocol::{IdleLimit, Started, Watcher};
@@ -82,7 +80,7 @@ pub struct Session {
     /// The portal that was bound last, if it has not been begun. Nearly always it is run next, as a transaction of its own or
     /// with nothing in between; it is begun ahead only when something else comes first.
     deferred_portal: Option<String>,
-    writes: write_ahead::WriteAhead,
+    shortcuts: Shortcuts,
     reads: point_reads::ReadRun,
     /// The next statement has begun in `reads`, so its timer runs already.
     keeps_timer: bool,
@@ -100,8 +98,11 @@ pub struct Session {
     rows_in_run: usize,
     /// Ends statements that take longer than `statement_timeout`.
     timer: Timer,
-    /// The statement is one of several in a simple query, which are a transaction block even without BEGIN.
-    in_script: bool,
+    /// The statement is one of several in a simple query, or follows others of its transaction. As in PostgreSQL, that counts as a
+    /// transaction block even without BEGIN.
+    in_block: bool,
+    /// No statement follows it in its batch, so an implicit transaction commits with it.
+    last_in_batch: bool,
 }
 
 impl Session {
@@ -114,7 +115,7 @@ impl Session {
             has_oversized: false,
             portals: Portals::default(),
             deferred_portal: None,
-            writes: Default::default(),
+            shortcuts: Shortcuts::default(),
             reads: Default::default(),
             keeps_timer: false,
             script_plan: None,
@@ -124,7 +125,8 @@ impl Session {
             began: Duration::ZERO,
             rows_in_run: 0,
             timer: Timer::default(),
-            in_script: false,
+            in_block: false,
+            last_in_batch: false,
             connection,
         }
     }
@@ -137,6 +139,12 @@ impl Session {
     /// The running statement.
     fn execution(&mut self) -> Execution<'_> {
         Execution { connection: &mut self.connection, state: &mut self.state }
+    }
+
+    /// How the statement that starts is to be admitted.
+    #[inline]
+    fn entry(&self, clock: Clock) -> Entry {
+        Entry { is_last: self.last_in_batch, clock }
     }
 
     /// The memory that a text needs until it has run, once it is there.
@@ -298,8 +306,8 @@ impl Session {
         // As in PostgreSQL, a simple query takes the place of the unnamed portal.
         self.portals.remove("");
         self.begin_deferred_portal("").await?;
-        self.state.last_in_batch = statements_in_script == 1;
-        self.in_script = !self.state.last_in_batch;
+        self.last_in_batch = statements_in_script == 1;
+        self.in_block = !self.last_in_batch || self.connection.transaction.is_some();
         let prepared = Rc::new(planning::prepare_simple(self, parsed, statements_in_script == 1).await?);
         if !prepared.parameters().is_empty() {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1")
@@ -319,13 +327,13 @@ impl Session {
 
     /// Tells whether the message after the next `start_portal` ends the batch (Sync), so that it may commit at once.
     pub fn expect_sync(&mut self, yes: bool) {
-        self.state.last_in_batch = yes;
+        self.last_in_batch = yes;
     }
 
     /// Which of the statements behind this portal [`Session::expect_reads`] takes, if any. `sync_follows` is as for
     /// [`Session::expect_sync`].
     pub fn lookahead(&mut self, portal: &str, sync_follows: bool) -> Option<Lookahead> {
-        write_ahead::behind(self, portal, sync_follows)
+        lookahead::behind(self, portal, sync_follows)
     }
 
     /// The prepared statement of this name, if it is within reach.
@@ -336,7 +344,7 @@ impl Session {
     /// Tells of the plain reads, with their parameters, that the client has already sent directly behind the next `start_portal`.
     /// Their rows are then read together with that one's. If the reach includes writes, the caller must start all of them next.
     pub fn expect_reads(&mut self, reach: Reach, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
-        lookahead::expect(self, reach, reads);
+        self.shortcuts.expect(reach, reads);
     }
 
     /// Prepares a statement; the empty name is replaced, others must be free (42P05).
@@ -455,11 +463,11 @@ impl Session {
         let prepared = self.portals.get(portal).ok_or_else(|| no_portal(portal))?.prepared.clone();
         self.check_not_failed(prepared.parsed())?;
         self.begin_running()?;
-        self.in_script = false;
+        self.in_block = self.connection.transaction.is_some();
         if self.deferred_portal.take_if(|deferred| *deferred == *portal).is_none() {
-            let last_in_batch = self.state.last_in_batch;
+            let last_in_batch = self.last_in_batch;
             self.begin_deferred_portal(portal).await?;
-            self.state.last_in_batch = last_in_batch;
+            self.last_in_batch = last_in_batch;
         }
         let found = self.portals.get_mut(portal).ok_or_else(|| no_portal(portal))?;
         if found.failed {

@@ -28,7 +28,7 @@ impl Session {
             self.rows_in_run += batch.rows;
             return Some(Fetch::Batch(batch));
         }
-        if !self.is_settled() || self.state.last_in_batch && !self.try_end_batch() {
+        if !self.is_settled() || self.last_in_batch && !self.try_end_batch() {
             return None;
         }
         let Run::Rows { tag, .. } = &mut self.run else { return None };
@@ -122,7 +122,7 @@ impl Session {
             tag.rows = None;
         }
         let context = self.state.context.clone();
-        self.state.closed = None;
+        self.state.admission.release_closed();
         self.execution().apply_effects().await?;
         let run = std::mem::replace(&mut self.run, Run::None);
         if let Some(name) = self.running_portal.take()
@@ -143,7 +143,8 @@ impl Session {
     #[inline(always)]
     fn leave_run(&mut self) {
         self.run = Run::None;
-        (self.running_portal, self.state.closed) = (None, None);
+        self.running_portal = None;
+        self.state.admission.release_closed();
     }
 
     /// A query that was streamed or suspended has no count yet. It gets that of the rows of its last run.
@@ -169,7 +170,7 @@ impl Session {
         if !self.is_settled() {
             boxed(self.settle()).await?;
         }
-        if self.state.last_in_batch { self.end_batch().await } else { Ok(()) }
+        if self.last_in_batch { self.end_batch().await } else { Ok(()) }
     }
 
     /// Whether the statement has left nothing for [`Session::settle`] to do, as most have.
@@ -186,7 +187,7 @@ impl Session {
         after_lock::after_statement(self, false).await?;
         self.execution().apply_effects().await?;
         // A commit checks the same.
-        if !self.state.last_in_batch || self.connection.transaction.as_ref().is_some_and(|open| open.explicit) {
+        if !self.last_in_batch || self.connection.is_in_block() {
             own_writes::check(self).await?;
         }
         let cursors = self.state.take_cursors();
@@ -257,7 +258,7 @@ impl Session {
     /// The end of a simple query or Sync: an implicit transaction commits.
     pub async fn end_batch(&mut self) -> Result<()> {
         if !self.try_end_batch() {
-            self.state.last_in_batch = false;
+            self.last_in_batch = false;
             self.commit().await?;
             self.become_idle();
         }
@@ -275,7 +276,7 @@ impl Session {
                 self.become_idle();
             }
         }
-        self.state.last_in_batch = false;
+        self.last_in_batch = false;
         true
     }
 
@@ -303,11 +304,11 @@ impl Session {
 
     /// The same for an error that the client may never see.
     pub(super) async fn abandon_statement(&mut self) {
-        self.state.last_in_batch = false;
+        self.last_in_batch = false;
         self.run = Run::None;
-        (self.state.context, self.state.closed) = (None, None);
-        self.state.ahead.clear();
-        self.writes.clear();
+        self.state.context = None;
+        self.state.admission.release_closed();
+        self.shortcuts.clear();
         self.state.take_cursors();
         let portal = self.running_portal.take();
         match &mut self.connection.transaction {

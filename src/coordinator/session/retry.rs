@@ -15,17 +15,17 @@ use crate::{
     coordinator::{
         execution::{
             Execution, READ_TRIES_MAX,
-            catch_up::{before_nested_reads, current_plan, reads_latest, visible_plan},
+            admission::{Admitted, Clock, admit, clock::{before_nested_reads, reads_latest}},
         },
         routines::is_raised,
         state::{checkpoint::Checkpoint, connection::Connection},
     },
     error::{Effect, Error, Result},
     kv::{Level, closed},
-    sql::plan::{MultiUse, Statement},
+    sql::plan::MultiUse,
     txn::is_interrupted,
 };
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 /// How often a statement is tried when others keep changing the same rows.
 const CONFLICT_TRIES_MAX: u32 = 100;
@@ -44,21 +44,21 @@ const INTERRUPTED_PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn run_with_retries(
     session: &mut Session,
     prepared: &Prepared,
-    mut statement: Arc<Statement>,
+    mut statement: Admitted,
     values: &mut Vec<Value>,
     is_read: bool,
 ) -> Result<Started> {
     let mut retry = if is_read { Retry::of_read(&session.execution()) } else { Retry::of_change(&session.execution()) };
     let notices = session.connection.notices.mark();
     // The catalog may have changed while the clock caught up.
-    let mut is_checked = session.connection.shared_catalog_version() == Some(session.state.planned_with)
+    let mut is_checked = session.connection.shared_catalog_version() == Some(session.state.admission.catalog())
         && statement.multi_use == MultiUse::None;
     loop {
         let values_now = if retry.is_possible() { values.clone() } else { std::mem::take(values) };
         let attempt = match retry.is_read {
             true => attempt_read(session, prepared, &statement, values_now, retry.restarts()).await,
             false if std::mem::take(&mut is_checked) => attempt_change(session, prepared, &statement, values_now).await,
-            false => boxed(plan_and_change(session, prepared, values_now)).await,
+            false => boxed(admit_and_change(session, prepared, values_now)).await,
         };
         let Err(error) = attempt else { return attempt };
         session.state.take_cursors();
@@ -71,15 +71,16 @@ pub(super) async fn run_with_retries(
         session.state.ops.restart();
         session.connection.notices.truncate(notices);
         if is_stale {
-            statement = boxed(current_plan(&mut session.execution(), prepared.plan(), values)).await?;
+            let entry = session.entry(Clock::AsNeeded);
+            statement = boxed(admit(&mut session.execution(), prepared.plan(), values, entry)).await?;
         }
     }
 }
 
 /// Attempts a change with the plan that fits the catalog and the snapshot as they are now.
-async fn plan_and_change(session: &mut Session, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
-    let general = visible_plan(&mut session.execution(), prepared.plan()).await?;
-    let statement = prepared.plan().for_values(&session.connection, general, &values).await?;
+async fn admit_and_change(session: &mut Session, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
+    let entry = session.entry(Clock::Inherited);
+    let statement = admit(&mut session.execution(), prepared.plan(), &values, entry).await?;
     attempt_change(session, prepared, &statement, values).await
 }
 
@@ -119,7 +120,7 @@ impl Retry {
     fn of_change(execution: &Execution<'_>) -> Retry {
         let (is_autocommit, start) = (execution.is_autocommit(), Checkpoint::of(execution.connection));
         // Multi-leader tables have no conflicts and no elections to wait out.
-        let tries = if execution.state.multi_use == MultiUse::Only { READ_TRIES_MAX } else { CONFLICT_TRIES_MAX };
+        let tries = if execution.state.admission.multi_use() == MultiUse::Only { READ_TRIES_MAX } else { CONFLICT_TRIES_MAX };
         Retry { is_read: false, is_autocommit, tries_left: tries - 1, conflicts: 0, start }
     }
 
@@ -139,9 +140,8 @@ impl Retry {
             return Err(error);
         }
         // The replica of a follower read may be gone. The next attempt reads the leaders, at a later snapshot.
-        if session.state.closed.take().is_some() {
+        if session.state.admission.release_closed() {
             closed::forget(session.connection.core.shard.kv());
-            session.state.reads_followers = false;
         }
         // The next attempt may have another plan, which needs a current snapshot.
         if reads_latest(&session.execution()) {
@@ -176,7 +176,7 @@ impl Retry {
             }
             true => !self.is_autocommit,
             // It has left nothing in the transaction.
-            false if session.state.multi_use == MultiUse::Only => !self.is_autocommit,
+            false if session.state.admission.multi_use() == MultiUse::Only => !self.is_autocommit,
             false if !self.is_autocommit && (error.has_lost_leader() || is_interrupted(&error)) => {
                 connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;
                 connection.restart_statement(self.start.mark).await?
@@ -201,7 +201,7 @@ impl Retry {
         if !self.is_read && error.has_lost_leader() || error.is_damaged_replica() {
             session.connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;
         }
-        (session.state.last_in_batch, session.running_portal) = (true, portal);
+        (session.last_in_batch, session.running_portal) = (true, portal);
         Ok(())
     }
 
@@ -234,7 +234,7 @@ impl Retry {
     fn may_help(&self, session: &Session, error: &Error) -> bool {
         let awaits_leader = awaits_leader(session, error);
         match self.is_read {
-            true if session.state.closed.is_some()
+            true if session.state.admission.closed().is_some()
                 && (awaits_leader || error.state() == SqlState::SNAPSHOT_TOO_OLD) =>
             {
                 true

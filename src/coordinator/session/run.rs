@@ -13,7 +13,7 @@ use super::{
     retry::run_with_retries,
     tag::Tag,
     utility::{run_utility, text_rows},
-    write_ahead,
+    shortcuts::answer_or_admit,
 };
 use crate::{
     base::{
@@ -28,6 +28,7 @@ use crate::{
             run_change, run_statement,
         },
         execution::{
+            admission::{Admitted, Clock},
             domains::check_parameters,
             explain::run_explain,
             gather::Query,
@@ -40,7 +41,7 @@ use crate::{
     sql::{
         self,
         parse::Tree,
-        plan::{Body, Explain, Statement},
+        plan::{Body, Explain},
         utility::Utility,
     },
 };
@@ -71,20 +72,16 @@ pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut val
     }
     after_lock::before_statement(session, &prepared).await?;
     session.connection.start_statement();
-    if session.writes.is_active()
-        && let Some(started) = write_ahead::answer(session, &prepared, &values).await?
-    {
-        return Ok(started);
-    }
     if !prepared.user_types.is_empty() {
         boxed(check_parameters(&mut session.execution(), &prepared.user_types, &values)).await?;
     }
-    let mut statement = match read::answer_or_plan(session, &prepared, &values).await? {
+    let mut statement = match answer_or_admit(session, &prepared, &values).await? {
         ControlFlow::Break(started) => return Ok(started),
         ControlFlow::Continue(statement) => statement,
     };
     if holds_tables(&statement, &session.connection) {
-        statement = boxed(hold_tables(&mut session.execution(), prepared.plan(), &values)).await?;
+        let entry = session.entry(Clock::AsNeeded);
+        statement = boxed(hold_tables(&mut session.execution(), prepared.plan(), &values, entry)).await?;
     }
     let is_read = match &statement.body {
         Body::Utility(Utility::Copy(copy)) if is_locking_copy(copy) => false,
@@ -114,7 +111,7 @@ fn forget_last_statement(session: &mut Session) {
 pub(super) async fn attempt_change(
     session: &mut Session,
     prepared: &Prepared,
-    statement: &Statement,
+    statement: &Admitted,
     values: Vec<Value>,
 ) -> Result<Started> {
     if let Body::Explain(explain) = &statement.body {
@@ -125,14 +122,14 @@ pub(super) async fn attempt_change(
         return boxed(begin_copy(session, copy, values)).await;
     }
     let (tag, batches) = if let Body::Define(_) = &statement.body {
-        (boxed(run_define_with(&mut session.execution(), prepared.plan(), &values)).await?.into(), None)
+        (boxed(define(session, prepared, &values)).await?, None)
     } else if !statement.body.is_change() {
         boxed(run_writing_query(session, prepared, statement, values)).await?
     } else {
         session.connection.check_writable(statement.body.command())?;
         let context = statement_context(&mut session.execution(), statement, values).await?;
-        if statement.program.is_some() || session.state.has_old_clock {
-            let catalog = session.state.planned_with;
+        if statement.program.is_some() || session.state.admission.has_old_clock() {
+            let catalog = session.state.admission.catalog();
             session.execution().begin_plan_checks(catalog);
         }
         let changed = run_statement(&mut session.execution(), statement, &context).await;
@@ -151,16 +148,26 @@ pub(super) async fn attempt_change(
     Ok(Started::Rows(prepared.fields_of(statement)))
 }
 
+/// DDL. Some commits by itself, which must not end the settings of the statements around it.
+async fn define(session: &mut Session, prepared: &Prepared, values: &[Value]) -> Result<Tag> {
+    if session.in_block {
+        session.connection.hold_settings();
+    }
+    let tag = run_define_with(&mut session.execution(), prepared.plan(), values).await;
+    session.connection.resume_transaction();
+    tag.map(Tag::from)
+}
+
 /// CALL, DO, or a query that locks rows or whose functions may write. Gives its tag and its rows.
 async fn run_writing_query(
     session: &mut Session,
     prepared: &Prepared,
-    statement: &Statement,
+    statement: &Admitted,
     values: Vec<Value>,
 ) -> Result<(Tag, Option<Kept>)> {
     if let Tree::Routine(tree) = prepared.parsed().tree() {
         let is_alone =
-            session.state.last_in_batch && session.connection.transaction.as_ref().is_none_or(|open| !open.explicit);
+            session.last_in_batch && !session.in_block;
         session.state.has_ended_transaction = is_alone.then(Rc::default);
         let outputs = run_call(&mut session.execution(), statement, values).await?;
         return Ok((tree.tag().into(), prepared.returns_rows().then_some(outputs)));

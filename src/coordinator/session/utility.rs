@@ -100,7 +100,7 @@ async fn run_other(
         Utility::Deallocate(None) => session.forget_statements(),
         Utility::Deallocate(Some(name)) => deallocate(session, name)?,
         Utility::Discard => boxed(discard(session)).await?,
-        Utility::Vacuum { .. } if session.connection.transaction.as_ref().is_some_and(|open| open.explicit) => {
+        Utility::Vacuum { .. } if session.connection.is_in_block() => {
             let message = "VACUUM cannot run inside a transaction block";
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
@@ -123,7 +123,7 @@ async fn run_other(
 async fn run_nestable(session: &mut Session, utility: &Utility) -> Result<()> {
     match utility {
         Utility::Set { local: true, .. } => warn_outside_block(session, "SET LOCAL"),
-        Utility::Lock { .. } if !is_in_block(session) => session.connection.in_block("LOCK TABLE")?,
+        Utility::Lock { .. } if !session.in_block => session.connection.in_block("LOCK TABLE")?,
         Utility::SetConstraints { names, deferred } => {
             warn_outside_block(session, "SET CONSTRAINTS");
             return crate::coordinator::dml::set_constraints(&mut session.execution(), names, *deferred).await;
@@ -140,8 +140,8 @@ fn deallocate(session: &mut Session, name: &str) -> Result<()> {
 }
 
 fn begin_block(session: &mut Session, modes: TransactionModes) -> Result<()> {
-    session.state.last_in_batch = false;
-    if session.connection.transaction.as_ref().is_some_and(|open| open.explicit) {
+    session.last_in_batch = false;
+    if session.connection.is_in_block() {
         let state = SqlState::ACTIVE_SQL_TRANSACTION;
         session.connection.warning(Error::new(state, "there is already a transaction in progress"));
     }
@@ -151,7 +151,7 @@ fn begin_block(session: &mut Session, modes: TransactionModes) -> Result<()> {
 }
 
 async fn commit_block(session: &mut Session, chain: bool) -> Result<Started> {
-    session.state.last_in_batch = false;
+    session.last_in_batch = false;
     let Some(transaction) = &session.connection.transaction else { return no_transaction(session, "COMMIT", chain) };
     if !transaction.explicit {
         let started = no_transaction(session, "COMMIT", chain)?;
@@ -169,7 +169,7 @@ async fn commit_block(session: &mut Session, chain: bool) -> Result<Started> {
 }
 
 async fn roll_back_block(session: &mut Session, chain: bool) -> Result<Started> {
-    session.state.last_in_batch = false;
+    session.last_in_batch = false;
     let modes = match &session.connection.transaction {
         Some(transaction) if transaction.explicit => session.connection.settings.modes(),
         _ => {
@@ -229,12 +229,8 @@ async fn roll_back_to(session: &mut Session, name: &str) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn is_in_block(session: &Session) -> bool {
-    session.in_script || session.connection.transaction.as_ref().is_some_and(|open| open.explicit)
-}
-
 fn warn_outside_block(session: &mut Session, what: &str) {
-    if !is_in_block(session) {
+    if !session.in_block {
         let message = format!("{what} can only be used in transaction blocks");
         session.connection.warning(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
     }
@@ -256,7 +252,7 @@ fn set_modes(session: &mut Session, prefix: &str, modes: TransactionModes) -> Re
 }
 
 async fn discard(session: &mut Session) -> Result<()> {
-    if is_in_block(session) {
+    if session.in_block {
         let message = "DISCARD ALL cannot run inside a transaction block";
         return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message)
             .with_hint("End the transaction, and send it as a statement of its own."));
@@ -270,7 +266,7 @@ async fn discard(session: &mut Session) -> Result<()> {
     }
     session.connection.settings.discard_all();
     // It commits at once, as in PostgreSQL: a pooler sends the next client's statement right behind it.
-    session.state.last_in_batch = true;
+    session.last_in_batch = true;
     Ok(())
 }
 

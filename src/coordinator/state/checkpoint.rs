@@ -1,7 +1,7 @@
 //! The state of a session before a statement, to which it returns if the statement runs again. The transaction itself takes back
 //! the statement's reads and writes (`kv/transaction/refresh.rs`).
 
-use super::{advisory::SessionLocks, connection::Connection, drawn::DrawnValues, settings::SettingValues};
+use super::{advisory::SessionLocks, connection::Connection, drawn::DrawnValues, pending_work::WorkMark, settings::SettingValues};
 use crate::{
     base::boxed::boxed,
     error::Result,
@@ -17,10 +17,7 @@ pub struct Checkpoint {
     settings: SettingValues,
     drawn: Rc<DrawnValues>,
     locks: SessionLocks,
-    /// The lengths of the transaction's lists of the same names.
-    actions: usize,
-    deferred: usize,
-    audited: usize,
+    work: WorkMark,
 }
 
 impl Checkpoint {
@@ -33,9 +30,7 @@ impl Checkpoint {
             settings: connection.settings.values(),
             drawn: connection.sequences.values(),
             locks: connection.advisory.session_locks(),
-            actions: open.map_or(0, |open| open.actions.len()),
-            deferred: open.map_or(0, |open| open.deferred.len()),
-            audited: open.map_or(0, |open| open.audited.len()),
+            work: open.map(|open| open.pending.mark()).unwrap_or_default(),
         }
     }
 
@@ -53,11 +48,7 @@ impl Checkpoint {
     pub async fn restore(&self, connection: &mut Connection) -> Result<()> {
         // Without a transaction, its rollback has restored the settings.
         if let Some(open) = &mut connection.transaction {
-            open.actions.truncate(self.actions);
-            open.deferred.truncate(self.deferred);
-            open.audited.truncate(self.audited);
-            open.constraints.discard_from(self.mark.next_statement());
-            open.cursors.discard_from(self.mark.next_statement());
+            open.pending.discard_from(self.work, self.mark.next_statement());
             connection.settings.restore(&self.settings);
         }
         connection.temporary.undo_since(self.mark.next_statement());

@@ -9,6 +9,7 @@ use super::{
     identity::{Login, Principal},
     notices::Notices,
     notifications::Listening,
+    preemptible::Preemptible,
     replicas::ReplicaAccess,
     settings::Settings,
     shared::Core,
@@ -29,7 +30,7 @@ use crate::{
     sql::{
         self,
         access::{Actor, Scope},
-        expr::{Expr, SessionFacts},
+        expr::SessionFacts,
         plan::Statement,
         syntax::utility::Isolation,
     },
@@ -70,8 +71,10 @@ pub struct Connection {
     pub database: DatabaseId,
     database_name: String,
     pub settings: Settings,
+    /// See [`Connection::hold_settings`].
+    pub(super) holds_settings: bool,
     pub transaction: Option<SessionTransaction>,
-    /// The transaction's snapshot may lack commits that were acknowledged before it; see `catch_up.rs`.
+    /// The transaction's snapshot may lack commits that were acknowledged before it; see `admission/clock.rs`.
     pub lags: bool,
     /// It has written to a multi-leader table, which no rollback undoes.
     pub has_written_replicas: bool,
@@ -140,6 +143,7 @@ impl Connection {
             database: database.id,
             database_name: database.name.clone(),
             settings,
+            holds_settings: false,
             transaction: None,
             lags: false,
             has_written_replicas: false,
@@ -265,7 +269,7 @@ impl Connection {
 
     /// How the next statement reads and writes replicas.
     pub fn replicas(&self) -> ReplicaAccess {
-        let own = self.transaction.as_ref().map(|open| open.deferred.clone()).unwrap_or_default();
+        let own = self.transaction.as_ref().map(|open| open.pending.deferred.clone()).unwrap_or_default();
         ReplicaAccess { consistency: self.settings.consistency(), token: self.settings.token().clone(), own }
     }
 
@@ -575,24 +579,5 @@ impl Drop for Connection {
         }
         self.temporary.close(self.core.shard.temporary_storages());
         self.core.unregister(self.process_id);
-    }
-}
-
-/// Runs parsing, planning or expressions in a fiber, so that other tasks get their turns and a timeout or a cancel request
-/// stops the work. The work must not keep a `RefCell` of the core borrowed.
-pub struct Preemptible {
-    cancel: Rc<Cancel>,
-    core: Rc<Core>,
-}
-
-impl Preemptible {
-    pub async fn run<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.cancel.race(self.core.shard.env().run_preemptible(work)).await
-    }
-
-    /// The same for work that evaluates only `expressions`. Columns, literals and parameters need no fiber.
-    pub async fn run_for<T>(&self, expressions: &[Expr], work: impl FnOnce() -> Result<T>) -> Result<T> {
-        let is_leaf = |expr: &Expr| matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. });
-        if expressions.iter().all(is_leaf) { work() } else { boxed(self.run(work)).await }
     }
 }

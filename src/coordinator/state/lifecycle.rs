@@ -1,7 +1,7 @@
 //! How the transaction of a connection begins and ends, and what it does at the start of each statement and attempt.
 
 use super::{
-    connection::Connection, notifications::Action, replica_constraints::Tightened, transaction::SessionTransaction,
+    connection::Connection, notifications::Action, pending_work::PendingWork, replica_constraints::Tightened, transaction::SessionTransaction,
 };
 use crate::{
     base::{boxed::boxed, features::Feature, ids::TableId},
@@ -24,6 +24,31 @@ impl Connection {
             self.activity.begin_transaction(open.kv.id(), open.started_micros);
             open
         })
+    }
+
+    /// Whether BEGIN has opened a transaction.
+    #[inline]
+    pub fn is_in_block(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|open| open.explicit)
+    }
+
+    /// The setting `distdb.shortcuts`.
+    #[inline]
+    pub fn has_shortcuts(&self) -> bool {
+        self.settings.planner().has_shortcuts()
+    }
+
+    /// Precedes work that may commit in the middle of the client's implicit transaction. The settings belong to that transaction: a
+    /// local role must last for its later statements, and a later error must undo a SET.
+    pub fn hold_settings(&mut self) {
+        self.holds_settings = true;
+    }
+
+    /// Follows such work, also after an error.
+    pub fn resume_transaction(&mut self) {
+        if std::mem::take(&mut self.holds_settings) {
+            self.open_transaction();
+        }
     }
 
     /// Before a statement of the client is planned. Under READ COMMITTED it gets a snapshot of its own.
@@ -70,7 +95,7 @@ impl Connection {
         let memory = self.settings.memory();
         let limits = crate::fragment::scratch::SpillLimits { memory_bytes: memory.work, file_bytes: memory.temporary };
         let Some(open) = &mut self.transaction else { return Ok(()) };
-        open.actions.push(action, &self.listening, limits).await
+        open.pending.actions.push(action, &self.listening, limits).await
     }
 
     /// Releases the advisory locks and undoes the changes of temporary objects since the newest savepoint,
@@ -102,7 +127,9 @@ impl Connection {
     fn note_end(&mut self, has_committed: bool) {
         self.granted = Default::default();
         self.cancel.end_transaction(has_committed);
-        self.settings.end_transaction(has_committed);
+        if !self.holds_settings {
+            self.settings.end_transaction(has_committed);
+        }
         self.activity.end_transaction(has_committed);
         self.temporary.end_transaction(has_committed, self.core.shard.temporary_storages());
     }
@@ -135,13 +162,16 @@ impl Connection {
     /// Commits, and then records its DDL, sends its notifications and its writes to multi-leader tables, and releases its advisory
     /// locks. It rolls back instead if these writes are sure to fail, or if the locks were lost.
     async fn commit_mixed(&mut self) -> Result<()> {
-        let (core, deferred) = (self.core.clone(), std::mem::take(&mut self.open_transaction().deferred));
+        let core = self.core.clone();
+        // The caller has run the checks and read the cursors, because that takes statements.
+        let PendingWork { deferred, audited, actions, mut outcome, constraints: _, cursors: _ } =
+            std::mem::take(&mut self.open_transaction().pending);
         let mut checked = deferred.check(core.shard.kv());
         let has_written = self.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
-        if let Some(SessionTransaction { kv, outcome: Some(row), .. }) = &mut self.transaction
+        if let Some(row) = &mut outcome
             && checked.is_ok()
         {
-            checked = row.mark_committed(kv).await;
+            checked = row.mark_committed(&mut self.open_transaction().kv).await;
         }
         if checked.is_ok() && self.catalog_change().is_some() {
             let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
@@ -156,7 +186,7 @@ impl Connection {
             return Err(error);
         }
         let tightened = self.catalog_change().map(|change| Tightened::between(&change.base, &change.current));
-        let Some(SessionTransaction { kv, audited, actions, outcome, .. }) = self.transaction.take() else {
+        let Some(SessionTransaction { kv, .. }) = self.transaction.take() else {
             return Ok(());
         };
         let recorded = outcome.map(|_| kv.id().0);

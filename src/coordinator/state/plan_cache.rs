@@ -67,7 +67,7 @@ impl Scope {
     /// `None` if the session can share no plan now.
     fn of(connection: &Connection, fixes_clock: bool) -> Option<Scope> {
         let (catalog, shard) = (connection.shared_catalog_version()?, &connection.core.shard);
-        if connection.definer.is_some() || !connection.newer().is_empty() {
+        if !connection.has_shortcuts() || connection.definer.is_some() || !connection.newer().is_empty() {
             return None;
         }
         let catalog = if shard.transactions().is_broken(Broken::KeepsCachedPlans) { 0 } else { catalog };

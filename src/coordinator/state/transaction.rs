@@ -1,13 +1,9 @@
 //! The transaction of a session: a [`kv::Transaction`] and what SQL adds to it.
 
-use super::audit::AuditEvent;
-use super::{
-    constraints::DeferredChecks, deferred::DeferredWrites, notifications::PendingActions, open_cursors::OpenCursors,
-    visibility::Made,
-};
+use super::{pending_work::{PendingWork, WorkMark}, visibility::Made};
 use crate::{
     error::Result,
-    kv::{self, Kv, outcomes::OutcomeRow},
+    kv::{self, Kv},
 };
 
 /// A session's open transaction.
@@ -19,23 +15,13 @@ pub struct SessionTransaction {
     pub explicit: bool,
     /// A statement failed: only ROLLBACK (also to a savepoint) is taken.
     pub failed: bool,
-    /// Its writes to multi-leader tables, in order.
-    pub deferred: DeferredWrites,
-    /// Its DDL statements, for the audit log.
-    pub audited: Vec<AuditEvent>,
-    /// Its constraint checks and triggers that wait for the commit.
-    pub constraints: DeferredChecks,
-    pub cursors: OpenCursors,
-    /// Its LISTEN, UNLISTEN and NOTIFY.
-    pub actions: PendingActions,
+    pub pending: PendingWork,
     /// The last statement number before the client's running statement.
     pub(super) earlier_statements: u32,
     /// A statement before the running one has taken a snapshot.
     pub has_queried: bool,
     /// How many rows it has locked ahead of changing them.
     pub(super) locks_before_change: usize,
-    /// Present once the client has asked for its id.
-    pub outcome: Option<OutcomeRow>,
     /// See `advisory.rs`.
     pub(super) link: Option<kv::Link>,
     /// At the same positions as those of `kv`.
@@ -48,11 +34,7 @@ struct Savepoint {
     name: String,
     /// Portals made since this mark end with it.
     portals: u64,
-    /// How many deferred writes came before it.
-    deferred: usize,
-    /// And how many DDL statements.
-    audited: usize,
-    actions: usize,
+    work: WorkMark,
     /// The first statement after it.
     statement: u32,
 }
@@ -65,15 +47,10 @@ impl SessionTransaction {
             made: Made::default(),
             explicit: false,
             failed: false,
-            deferred: DeferredWrites::default(),
-            audited: Vec::new(),
-            constraints: DeferredChecks::default(),
-            cursors: OpenCursors::default(),
-            actions: PendingActions::default(),
+            pending: PendingWork::default(),
             earlier_statements: 0,
             has_queried: false,
             locks_before_change: 0,
-            outcome: None,
             link: None,
             savepoints: Vec::new(),
             started_micros: kv.router().env().wall_micros(),
@@ -85,12 +62,7 @@ impl SessionTransaction {
         // No `..`: a new field must not compile until it is decided whether it gives the commit work.
         let SessionTransaction {
             kv,
-            deferred,
-            audited,
-            constraints,
-            cursors,
-            actions,
-            outcome,
+            pending,
             made: _,
             explicit: _,
             failed: _,
@@ -102,13 +74,7 @@ impl SessionTransaction {
             started_micros: _,
         } = self;
         kv.catalog_change().is_none()
-            && deferred.is_empty()
-            && audited.is_empty()
-            && constraints.is_empty()
-            // The commit has to keep those WITH HOLD.
-            && cursors.is_empty()
-            && actions.is_empty()
-            && outcome.is_none()
+            && pending.is_empty()
     }
 
     /// Between two statements: under READ COMMITTED the next one takes a new snapshot.
@@ -140,9 +106,7 @@ impl SessionTransaction {
         self.savepoints.push(Savepoint {
             name: name.to_string(),
             portals,
-            deferred: self.deferred.len(),
-            audited: self.audited.len(),
-            actions: self.actions.len(),
+            work: self.pending.mark(),
             statement: self.kv.statement() + 1,
         });
         Ok(())
@@ -162,11 +126,8 @@ impl SessionTransaction {
     /// Also ends the failed state.
     pub async fn rollback_to_savepoint(&mut self, position: usize) -> Result<()> {
         self.savepoints.truncate(position + 1);
-        self.deferred.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.deferred));
-        self.audited.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.audited));
-        self.actions.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.actions));
-        self.constraints.discard_from(self.undoable_from());
-        self.cursors.discard_from(self.undoable_from());
+        let work = self.savepoints.last().map(|savepoint| savepoint.work).unwrap_or_default();
+        self.pending.discard_from(work, self.undoable_from());
         self.kv.rollback_to_savepoint(position).await?;
         self.failed = false;
         Ok(())

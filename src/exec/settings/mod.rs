@@ -22,3 +22,6 @@ pub use for_tools::FOR_TOOLS;
 pub use units::duration_millis;
 pub use units::size_kib;
 pub use units::time_in;
+
+/// Each of these turns row programs off.
+pub const ROW_PROGRAM_SWITCHES: [&str; 2] = ["distdb.row_programs", "distdb.shortcuts"];

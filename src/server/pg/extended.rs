@@ -94,7 +94,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
         let portal = if portal.is_empty() { String::new() } else { portal.to_owned() };
         let formats = self.formats.get(&portal).cloned().unwrap_or(TEXT);
         if self.connection.input.waiting().nth(1).is_some() {
-            pipeline::announce_reads(&self.connection.input, &mut self.backend, &portal, rows_max);
+            pipeline::announce_reads(&self.connection.input, &mut self.backend, (&portal, rows_max), sync_follows);
         }
         let started =
             self.connection.attend(&self.watcher, pin!(self.backend.start_portal(&portal, sync_follows))).await??;

@@ -16,8 +16,8 @@ use crate::{
 use std::rc::Rc;
 
 /// Before `portal` is started with a limit of `rows_max`: tells the session of the reads that are waiting directly behind it.
-pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, portal: &str, rows_max: usize) {
-    let Some(Lookahead { mut reach, reads_max }) = backend.lookahead(portal, input.next_tag() == Some(tag::SYNC))
+pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, (portal, rows_max): (&str, usize), sync_follows: bool) {
+    let Some(Lookahead { mut reach, reads_max }) = backend.lookahead(portal, sync_follows)
     else {
         return;
     };
@@ -27,9 +27,9 @@ pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, portal:
         let _ = look(input, backend, (reach, reads_max), &mut reads);
     }
     if reads.is_empty()
-        && let Reach::Mixed { is_block } = reach
+        && let Reach::Rows(extent) = reach
     {
-        reach = Reach::Keys(if is_block { Extent::Block } else { Extent::Batch });
+        reach = Reach::Keys(extent);
         let _ = look(input, backend, (reach, reads_max), &mut reads);
     }
     if !reads.is_empty() {
@@ -49,18 +49,14 @@ fn look<B: Backend>(
     reads: &mut Vec<(Rc<B::Prepared>, Vec<Value>)>,
 ) -> Option<()> {
     let (style, mut messages, mut bound) = (backend.style(), input.waiting().peekable(), None);
-    let extent = match reach {
-        Reach::Keys(extent) | Reach::Queries(extent) => extent,
-        Reach::Writes { is_block: true } | Reach::Mixed { is_block: true } => Extent::Block,
-        Reach::Writes { is_block: false } | Reach::Mixed { is_block: false } => Extent::Batch,
-    };
+    let (Reach::Rows(extent) | Reach::Keys(extent) | Reach::Queries(extent)) = reach;
     while reads.len() < reads_max {
         match messages.next()? {
             (tag::DESCRIBE | tag::FLUSH, _) => {}
             // It closes the portal.
             (tag::SYNC, _) if bound.is_none() && extent != Extent::Batch => {}
-            // Many drivers parse the same text again for each execution. That makes a new plan, which only a row can do without.
-            (tag::PARSE, body) if bound.is_none() && matches!(reach, Reach::Keys(_)) => {
+            // Many drivers parse the same text again for each execution. If that makes another plan, only reads can run again.
+            (tag::PARSE, body) if bound.is_none() && !matches!(reach, Reach::Rows(_)) => {
                 let parse = message::parse(body).ok().filter(|parse| parse.name.is_empty())?;
                 backend.plain_read("", Some(parse.text), reach)?;
             }

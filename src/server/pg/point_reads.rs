@@ -1,4 +1,4 @@
-//! Answers a run of reads by primary key straight from its messages (`coordinator/session/point_reads.rs`).
+//! Answers a run of reads by primary key straight from its messages (`coordinator/session/shortcuts/point_reads.rs`).
 //!
 //! A read is a Bind of the unnamed portal, perhaps its Describe, its Execute and perhaps a Sync, all of which have arrived. Any other
 //! message ends the run, and so does a faulty one, whose error comes in its turn. Messages leave the input only with their answers.

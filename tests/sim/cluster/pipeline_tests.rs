@@ -88,3 +88,27 @@ fn a_run_answers_all_its_reads_and_obeys_the_statement_timeout() {
         assert_eq!(error.state(), SqlState::QUERY_CANCELED);
     });
 }
+
+#[test]
+fn one_setting_turns_every_shortcut_off() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let fill = "INSERT INTO r SELECT g, -g FROM generate_series(0, 31) g";
+        meter.setup(&["CREATE TABLE r (k INT PRIMARY KEY, v INT)", fill, "ANALYZE"]).await;
+        let (mut session, keys, mut costs) = (meter.session(0, 0), Vec::from_iter(0..32), Vec::new());
+        let read = |key| format!("SELECT v FROM r WHERE k = {key}");
+        meter.statements(&mut session, 32, read).await;
+        session.prepare("read", "SELECT v FROM r WHERE k = $1", &[]).await.unwrap();
+        for (value, first_key) in [("on", 100), ("off", 200)] {
+            ask(&mut session, &format!("SET distdb.shortcuts = {value}")).await.unwrap();
+            let reads = meter.statements(&mut session, 32, read).await;
+            let insert = |key| format!("INSERT INTO r VALUES ({}, 0)", first_key + key);
+            let inserts = meter.statements(&mut session, 32, insert).await;
+            let batch = Vec::from_iter(keys.iter().map(|key| ("read", *key)));
+            let batch = async { assert_eq!(pipeline_of(&mut session, &batch, false).await.unwrap().len(), 32) };
+            let batch = meter.measure(32, batch).await;
+            assert_eq!(answer_run(&mut session, "read", &keys).await.unwrap().is_some(), value == "on");
+            costs.push([reads.oracle_calls, inserts.oracle_calls, inserts.hops(), batch.hops()]);
+        }
+        assert!(costs[0].iter().zip(&costs[1]).all(|(on, off)| on + 0.25 < *off), "{costs:?}");
+    });
+}

@@ -73,7 +73,7 @@ impl Writer {
         may_stream: bool,
     ) -> Writer {
         let budget = execution.connection.core.shard.scratch().budget();
-        let is_deferred = execution.connection.transaction.as_ref().is_some_and(|open| open.explicit);
+        let is_deferred = execution.connection.is_in_block();
         let shown = table.readable_columns().filter(|_| returning.is_some()).map(|(_, column)| column.data_type);
         Writer {
             table: table.clone(),
@@ -200,13 +200,13 @@ impl Writer {
         if self.is_deferred {
             let (table, access) = (self.table.clone(), self.access.clone());
             let open = execution.connection.open_transaction();
-            if open.cursors.follows(table.id) {
+            if open.pending.cursors.follows(table.id) {
                 open.kv.begin_statement();
                 for deleted in mutations.iter().filter(|mutation| is_delete(mutation)) {
-                    open.cursors.note_move(open.kv.statement(), &deleted.key, None, core.shard.scratch().budget());
+                    open.pending.cursors.note_move(open.kv.statement(), &deleted.key, None, core.shard.scratch().budget());
                 }
             }
-            open.deferred.push(StatementWrites {
+            open.pending.deferred.push(StatementWrites {
                 table,
                 access,
                 mutations,

@@ -7,7 +7,6 @@ use crate::{
     coordinator::{execution::Execution, state::checkpoint::Checkpoint},
     error::{Error, Result},
     kv::Level,
-    sql::plan::MultiUse,
 };
 
 /// How often they are run while other transactions keep changing the same rows.
@@ -25,7 +24,7 @@ pub async fn run_deferred(execution: &mut Execution<'_>) -> Result<()> {
 }
 
 async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<()> {
-    if execution.connection.transaction.as_ref().is_none_or(|open| open.constraints.is_empty()) {
+    if execution.connection.transaction.as_ref().is_none_or(|open| open.pending.constraints.is_empty()) {
         return Ok(());
     }
     // At the COMMIT of a procedure no statement around the checks can run again.
@@ -35,9 +34,7 @@ async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<(
     }
     for _ in 1..TRIES_MAX {
         // The state is that of the last statement, which may have used other tables.
-        execution.state.multi_use = MultiUse::None;
-        execution.state.made = execution.connection.made_by_now();
-        execution.state.planned_with = execution.connection.committed_catalog_version();
+        execution.state.admission.renew(execution.connection);
         execution.state.tables_in_use.clear();
         let start = Checkpoint::of(execution.connection);
         let Err(error) = attempt(execution, is_commit).await else { return Ok(()) };
@@ -62,7 +59,7 @@ async fn attempt(execution: &mut Execution<'_>, is_commit: bool) -> Result<()> {
     let mut pipeline = Pipeline::without_statement(execution);
     loop {
         let statement = pipeline.output.claim(execution);
-        let deferred = &mut execution.connection.open_transaction().constraints;
+        let deferred = &mut execution.connection.open_transaction().pending.constraints;
         let Some(events) = deferred.take(is_commit, statement).await? else {
             return if is_commit { execution.connection.check_reads_after_lock().await } else { Ok(()) };
         };
@@ -96,7 +93,7 @@ pub async fn set_constraints(
     let budget = execution.connection.core.shard.scratch().budget().clone();
     let open = execution.connection.open_transaction();
     open.kv.begin_statement();
-    oids.into_iter().try_for_each(|oid| open.constraints.set_mode(oid, is_deferred, open.kv.statement(), &budget))?;
+    oids.into_iter().try_for_each(|oid| open.pending.constraints.set_mode(oid, is_deferred, open.kv.statement(), &budget))?;
     if is_deferred { Ok(()) } else { run_pending(execution, false).await }
 }
 
@@ -140,7 +137,7 @@ fn constraints_of(table: &Table) -> impl Iterator<Item = (&str, u32, Deferral)> 
 
 /// Fails with 55006 if a deferred check or trigger of a table is pending, since those hold values of its present columns.
 pub fn check_no_pending_events(execution: &Execution<'_>, table: &Table, command: &str) -> Result<()> {
-    if !execution.connection.transaction.as_ref().is_some_and(|open| open.constraints.has_events_of(table.id)) {
+    if !execution.connection.transaction.as_ref().is_some_and(|open| open.pending.constraints.has_events_of(table.id)) {
         return Ok(());
     }
     let message = format!("cannot {command} \"{}\" because it has pending trigger events", table.name);

@@ -41,7 +41,7 @@ pub async fn finish(execution: &mut Execution<'_>, pipeline: &mut Pipeline, may_
 
 /// Moves the deferred events to the transaction. That precedes all triggers, which may run SET CONSTRAINTS.
 async fn take_out_deferred(execution: &mut Execution<'_>, queue: &mut EventQueue, statement: u32) -> Result<()> {
-    let checks = &execution.connection.open_transaction().constraints;
+    let checks = &execution.connection.open_transaction().pending.constraints;
     let groups: Vec<_> = queue.groups.extract_if(.., |group| checks.is_deferred(group.cause)).collect();
     let triggers: Vec<_> = queue.triggers.iter().copied().filter(|cause| checks.is_deferred(*cause)).collect();
     for mut group in groups {
@@ -68,7 +68,7 @@ async fn take_out_deferred(execution: &mut Execution<'_>, queue: &mut EventQueue
 async fn defer(execution: &mut Execution<'_>, events: Vec<Event>, statement: u32) -> Result<()> {
     let (core, limits) = (execution.connection.core.clone(), spill_limits(execution.connection));
     for event in events {
-        let checks = &mut execution.connection.open_transaction().constraints;
+        let checks = &mut execution.connection.open_transaction().pending.constraints;
         checks.defer(event, statement, (core.shard.scratch(), limits)).await?;
         core.shard.env().yield_if_needed().await;
     }

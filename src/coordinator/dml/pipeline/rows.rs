@@ -280,7 +280,7 @@ fn note_move(execution: &mut Execution<'_>, layout: &Layout<'_>, row: &Row) -> R
     if to.as_ref() != Some(&row.key) {
         let core = execution.connection.core.clone();
         let open = execution.connection.open_transaction();
-        open.cursors.note_move(open.kv.statement(), &row.key, to, core.shard.scratch().budget());
+        open.pending.cursors.note_move(open.kv.statement(), &row.key, to, core.shard.scratch().budget());
     }
     Ok(())
 }

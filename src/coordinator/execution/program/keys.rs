@@ -12,7 +12,7 @@ use crate::{
         value::Value,
     },
     catalog::Table,
-    coordinator::execution::{followers::Followers, multi},
+    coordinator::execution::{admission::followers::Followers, multi},
     error::Result,
     kv::{Kv, reads, vouched},
     rpc::calls::{self, Lookup},

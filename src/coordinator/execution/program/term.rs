@@ -19,6 +19,7 @@ use crate::{
     kv::reads,
     shard::Shard,
     sql::{
+        settings::ROW_PROGRAM_SWITCHES,
         plan::{JoinKind, Node},
         program::read::{self, Access, Arguments, Join, OneRow, Step, Term},
     },
@@ -52,7 +53,7 @@ pub fn compile(plan: &Node, slot: usize, parent: &Parent, shard: &Shard) -> Opti
     let may_run = || {
         parent.clock.is_none()
             && parent.followers.is_none()
-            && session.settings.get("distdb.row_programs").is_none_or(|value| value != "off")
+            && ROW_PROGRAM_SWITCHES.iter().all(|name| session.settings.get(*name).is_none_or(|value| value != "off"))
             && shard.router().is_enabled(Feature::RowPrograms)
             && reads::is_available(shard.kv())
     };

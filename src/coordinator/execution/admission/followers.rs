@@ -1,10 +1,10 @@
 //! Decides whether a statement may read on this node's followers (`distdb.read_from`): leader-follower tables at a follower's
 //! latest commit, or Raft tables at a closed timestamp.
 
-use super::{Execution, nested::locks_rows, read::is_read};
 use crate::{
     base::{boxed::boxed, fiber, ids::TabletId, session::SessionToken},
     catalog::{Catalog, Keyspace, ReplicationMode, TableKind},
+    coordinator::execution::{Execution, nested::locks_rows, read::is_read},
     error::Result,
     kv::{
         Kv,
@@ -28,8 +28,8 @@ pub enum Followers {
 impl Followers {
     /// `None` unless the running statement may read followers.
     pub fn of(execution: &Execution<'_>) -> Option<Rc<Followers>> {
-        let token = execution.state.reads_followers.then(|| execution.connection.settings.token().clone())?;
-        Some(Rc::new(match &execution.state.closed {
+        let token = execution.state.admission.reads_followers.then(|| execution.connection.settings.token().clone())?;
+        Some(Rc::new(match &execution.state.admission.closed {
             Some(closed) => Followers::Closed(closed.clone()),
             None => Followers::Latest { reads: FollowerReads::default(), token },
         }))
@@ -50,7 +50,7 @@ impl Followers {
 
 /// Gives a statement a closed snapshot if it is a transaction of its own that only reads Raft tables. False if it needs a current
 /// one.
-pub async fn use_closed(execution: &mut Execution<'_>, statement: &Statement, staleness: Duration) -> Result<bool> {
+pub(super) async fn use_closed(execution: &mut Execution<'_>, statement: &Statement, staleness: Duration) -> Result<bool> {
     let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
     let catalog = connection.catalog();
     let is_raft = |(id, _): &(_, u32)| {
@@ -65,25 +65,24 @@ pub async fn use_closed(execution: &mut Execution<'_>, statement: &Statement, st
     if !is_alone || calls_routine || !reads_raft || !kv.router().has_other_nodes() {
         return Ok(false);
     }
-    let taking = async { Ok(closed::snapshot(kv, staleness, execution.state.planned_with).await) };
+    let taking = async { Ok(closed::snapshot(kv, staleness, execution.state.admission.catalog).await) };
     let closed = connection.cancel.race(taking).await?;
-    execution.state.closed = closed;
-    Ok(execution.state.closed.is_some())
+    execution.state.admission.closed = closed;
+    Ok(execution.state.admission.closed.is_some())
 }
 
 /// Precedes every statement: checks the session's token against its leader-follower tables, and records their use in it.
-pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Result<()> {
-    execution.state.reads_followers = false;
+pub(super) async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Result<()> {
     let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
     if !kv.router().has_other_nodes() {
         return Ok(());
     }
     let catalog = connection.catalog();
-    if execution.state.closed.is_some() {
+    if execution.state.admission.closed.is_some() {
         // Any other plan reads the same snapshot at the leaders.
         let main = if let Body::Query(node) = &statement.body { Some(node) } else { None };
         let mut plans = main.into_iter().chain(statement.subplans.iter().flat_map(|subplan| subplan.plans()));
-        execution.state.reads_followers = plans.all(|node| stays_in_tablets(node, &catalog, false));
+        execution.state.admission.reads_followers = plans.all(|node| stays_in_tablets(node, &catalog, false));
         return Ok(());
     }
     let keyspaces = statement.dependencies.iter().filter_map(|(id, _)| catalog.keyspace(catalog.table(*id)?.keyspace));
@@ -91,9 +90,10 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
     if keyspaces.is_empty() {
         return Ok(());
     }
-    // A transaction block is promised one snapshot, and a writer its own writes.
+    // No other statement of the transaction may have to agree with what it reads, or act on that.
     let reads_followers = connection.settings.consistency().read_from_any
-        && connection.transaction.as_ref().is_none_or(|open| !open.explicit && open.kv.participants().is_empty())
+        && execution.state.admission.ends_transaction
+        && connection.kv().is_none_or(|open| open.snapshot().is_none() && open.participants().is_empty())
         && statement.subplans.is_empty()
         && match &statement.body {
             Body::PointRead(_) => true,
@@ -106,7 +106,7 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
             followers::note_leader_use(keyspace, connection.settings.token());
         }
     }
-    execution.state.reads_followers = reads_followers;
+    execution.state.admission.reads_followers = reads_followers;
     Ok(())
 }
 

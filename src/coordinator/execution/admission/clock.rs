@@ -9,28 +9,23 @@
 //! Under READ COMMITTED no later statement inherits a snapshot. So one that touches a single row by its key asks nobody: the row's leader
 //! reads or changes it as it is now.
 
-use super::{
-    Execution,
-    plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
-    read::reads_raft_only,
-};
+use super::Clock;
 use crate::{
-    base::{boxed::boxed, fiber, ids::TabletId, sqlstate::SqlState, time::Timestamp, value::Value},
+    base::{boxed::boxed, fiber, ids::TabletId, time::Timestamp, value::Value},
     catalog::{Catalog, ReplicationMode},
     control::OVERDUE,
-    coordinator::state::connection::Connection,
-    error::{Error, Result},
+    coordinator::{execution::{Execution, read::reads_raft_only}, state::connection::Connection},
+    error::Result,
     kv::{Level, reads},
     sql::{
         access::Need,
         plan::{Body, Insert, MultiUse, Node, Statement, table_of},
         point::{locate, only_row},
-        utility::Utility,
     },
     txn::{Broken, ReadView, stale_snapshot},
 };
 use futures_lite::future;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 /// After so long without an epoch transactions do without one, too. An election is over sooner, and waiting makes none fail.
 const LONG_OVERDUE: Duration = Duration::from_secs(3);
@@ -44,69 +39,16 @@ enum Reach {
     Anything,
 }
 
-/// The plan of a statement that is about to run, with the clock and the catalog brought up to date as far as it needs them.
-pub async fn current_plan(
-    execution: &mut Execution<'_>,
-    plan: &CachedPlan,
-    values: &[Value],
-) -> Result<Arc<Statement>> {
-    let mut statement = visible_plan(execution, plan).await?;
-    for attempt in 0..PLAN_TRIES_MAX {
-        statement = plan.for_values(execution.connection, statement, values).await?;
-        catch_up(execution, &statement, values).await?;
-        // Without an epoch there was no word of the catalog either, and no tablet checks what a system view shows.
-        if execution.connection.core.shard.control().has_missed_catalog()
-            || execution.connection.lags && reads_system_view(&statement)
-        {
-            execution.connection.refresh_catalog().await?;
-        }
-        // The first plan may predate an acknowledged change of a view, a function or the roles that choose its policies. Changes that a
-        // later plan lacks count as coming after this statement.
-        let has_caught_up =
-            || attempt > 0 || execution.connection.core.shard.transactions().is_broken(Broken::KeepsFirstPlan);
-        if execution.state.planned_with == execution.connection.committed_catalog_version()
-            || has_caught_up()
-                && execution.connection.has_same_tables(&statement)
-                && boxed(execution.connection.authorize(&statement)).await.is_ok()
-        {
-            super::followers::admit(execution, &statement).await?;
-            return Ok(statement);
-        }
-        // The clock must follow the new catalog, or the snapshot could miss rows that came with a new table.
-        statement = boxed(visible_plan(execution, plan)).await?;
-    }
-    Err(catalog_keeps_changing())
-}
-
-/// What [`current_plan`] gives, if no other node is involved and the catalog is still that of the session's last statement and of
-/// its snapshot. After `None` the caller asks [`current_plan`].
-#[inline]
-pub fn unchanged_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> Option<Arc<Statement>> {
-    let (connection, shard) = (&*execution.connection, &execution.connection.core.shard);
-    if shard.router().has_other_nodes() || shard.control().clock_may_lag() {
-        return None;
-    }
-    let version = connection.shared_catalog_version().filter(|version| execution.state.made.is_of(*version))?;
-    if connection.transaction.as_ref().is_some_and(|open| open.kv.snapshot().is_some() && !open.made.is_of(version)) {
-        return None;
-    }
-    let statement =
-        plan.cached_at(connection, version).filter(|it| it.multi_use == MultiUse::None && !it.wants_values())?;
-    (execution.state.planned_with, execution.state.closed, execution.state.reads_followers) = (version, None, false);
-    note_plan(execution, &statement);
-    (!needs_clock(execution, &statement)).then_some(statement)
-}
-
 /// Makes the statement's snapshot include all that was acknowledged before it.
-async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
-    execution.state.closed = None;
+pub(super) async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: &[Value], clock: Clock) -> Result<()> {
+    execution.state.admission.closed = None;
     if let Some(staleness) = execution.connection.settings.consistency().max_staleness
         && boxed(super::followers::use_closed(execution, statement, staleness)).await?
     {
-        (execution.state.has_old_clock, execution.connection.lags) = (false, false);
+        (execution.state.admission.has_old_clock, execution.connection.lags) = (false, false);
         return Ok(());
     }
-    if !needs_clock(execution, statement) {
+    if !needs_clock(execution, statement, clock) {
         return Ok(());
     }
     let cancel = execution.connection.cancel.clone();
@@ -119,22 +61,22 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
 
 /// Whether a statement must ask other nodes for the time. If not, this records how current its clock is.
 #[inline]
-fn needs_clock(execution: &mut Execution<'_>, statement: &Statement) -> bool {
+pub(super) fn needs_clock(execution: &mut Execution<'_>, statement: &Statement, clock: Clock) -> bool {
     let has_snapshot = execution.connection.kv().is_some_and(|open| open.snapshot().is_some());
     let needs_none = match &statement.body {
         _ if statement.multi_use == MultiUse::Only => true,
         _ if !statement.subplans.is_empty() => false,
-        // The reads of a pipeline share the snapshot of the first.
-        _ if !has_snapshot && !execution.state.ahead.has_expected() && is_left_to_leader(execution, statement) => true,
+        Body::Utility(utility) => utility.is_brief(),
+        _ if clock == Clock::Shared || !execution.connection.has_shortcuts() => false,
+        _ if !has_snapshot && is_left_to_leader(execution, statement) => true,
         // It reads what its tablet has now, and no later statement has to agree with that.
         Body::PointRead(_) => execution.is_autocommit(),
         // It reads nothing; but statements after it would, at its snapshot.
         Body::Insert(insert) => execution.is_autocommit() && reads_nothing(insert),
-        Body::Utility(utility) => utility.is_brief(),
         // Even a change that commits in one call needs an epoch, or it could commit below snapshots that began before it.
         _ => false,
     };
-    execution.state.has_old_clock = needs_none && !has_snapshot && statement.multi_use != MultiUse::Only;
+    execution.state.admission.has_old_clock = needs_none && !has_snapshot && statement.multi_use != MultiUse::Only;
     if has_snapshot && !execution.connection.lags || needs_none {
         return false;
     }
@@ -158,12 +100,12 @@ pub async fn catch_up_late(execution: &mut Execution<'_>, statement: &Statement,
         advance_clock(execution, statement, values).await?;
         execution.state.context = context;
     }
-    execution.state.has_old_clock = false;
+    execution.state.admission.has_old_clock = false;
     let connection = &*execution.connection;
     if control.has_missed_catalog() {
         connection.refresh_catalog().await?;
     }
-    let is_current = execution.state.planned_with == connection.committed_catalog_version()
+    let is_current = execution.state.admission.catalog == connection.committed_catalog_version()
         || connection.has_same_tables(statement) && connection.authorize(statement).await.is_ok();
     if is_current { Ok(()) } else { Err(stale_snapshot().with_stale_catalog()) }
 }
@@ -225,7 +167,7 @@ fn is_left_to_leader(execution: &Execution<'_>, statement: &Statement) -> bool {
 
 /// Whether the running statement has no current snapshot in its transaction, and must get the latest version of its row instead.
 pub fn reads_latest(execution: &Execution<'_>) -> bool {
-    execution.state.has_old_clock
+    execution.state.admission.has_old_clock
         && is_read_committed_block(execution)
         && !execution.connection.core.shard.transactions().is_broken(Broken::OldSnapshot)
 }
@@ -241,7 +183,7 @@ pub fn point_view(execution: &mut Execution<'_>) -> ReadView {
 /// nothing, its snapshot may lack what other nodes have acknowledged.
 pub async fn before_nested_reads(execution: &mut Execution<'_>) -> Result<()> {
     let core = execution.connection.core.clone();
-    if !std::mem::take(&mut execution.state.has_old_clock) || !core.shard.control().clock_may_lag() {
+    if !std::mem::take(&mut execution.state.admission.has_old_clock) || !core.shard.control().clock_may_lag() {
         return Ok(());
     }
     let (cancel, made) = (execution.connection.cancel.clone(), execution.connection.made_by_now());
@@ -328,7 +270,7 @@ fn reach_by_key(execution: &mut Execution<'_>, statement: &Statement, values: &[
     row.ok().flatten().map_or(Reach::Anything, |(tablet, key)| Reach::Row(tablet, key))
 }
 
-fn reads_system_view(statement: &Statement) -> bool {
+pub(super) fn reads_system_view(statement: &Statement) -> bool {
     fn in_plan(node: &Node) -> bool {
         matches!(node, Node::Virtual { .. }) || fiber::recurse(|| node.inputs().into_iter().any(in_plan))
     }
@@ -338,60 +280,4 @@ fn reads_system_view(statement: &Statement) -> bool {
 
 fn reads_nothing(insert: &Insert) -> bool {
     matches!(insert.input, Node::Values { .. }) && insert.on_conflict.is_none()
-}
-
-/// A statement that is about to run, as planned for what there is now; the transaction's snapshot shows its tables.
-pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Arc<Statement>> {
-    loop {
-        // Before the plan: what comes between this and a snapshot that the statement draws is too new for it.
-        execution.state.planned_with = execution.connection.committed_catalog_version();
-        // All cores count their shares of a catalog in one place.
-        if !execution.state.made.is_of(execution.state.planned_with) {
-            execution.state.made = execution.connection.made_by_now();
-        }
-        let statement = plan.statement(execution.connection).await?;
-        if !matches!(statement.body, Body::Utility(_)) || !statement.needs.is_empty() {
-            // After a conflict the transaction's catalog stays behind, and may lack a REVOKE.
-            execution.connection.catalog_change().map_or(Ok(()), |change| change.check())?;
-        }
-        note_plan(execution, &statement);
-        if statement.multi_use != MultiUse::None && boxed(super::multi::admit(execution, &statement)).await? {
-            continue;
-        }
-        let Some(name) = too_new(execution.connection, &statement) else { return Ok(statement) };
-        let mark = execution.connection.mark();
-        // Boxed: every statement would have to have room for it.
-        if !boxed(execution.connection.refresh_snapshot(mark)).await? {
-            let message =
-                format!("relation \"{name}\" was created, emptied or altered after the transaction's snapshot");
-            let error = Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again.");
-            // The statement around it may hold the snapshot, and can run again at a later one.
-            return Err(if execution.state.depth > 0 { error.with_stale_snapshot() } else { error });
-        }
-    }
-}
-
-/// Records what the statement that is about to run uses.
-#[inline]
-fn note_plan(execution: &mut Execution<'_>, statement: &Statement) {
-    execution.connection.note_plan(statement);
-    super::tables_in_use::note(execution.state, statement);
-    execution.state.multi_use = statement.multi_use;
-    if statement.dependencies.is_empty() && may_show_settings(&statement.body) {
-        execution.connection.settings.publish_token();
-    }
-}
-
-fn may_show_settings(body: &Body) -> bool {
-    matches!(body, Body::Query(_) | Body::Utility(Utility::Show(_)))
-}
-
-/// The name of a relation of the statement that cannot be read at the transaction's snapshot.
-fn too_new(connection: &Connection, statement: &Statement) -> Option<String> {
-    let open = connection.transaction.as_ref().filter(|open| open.kv.snapshot().is_some())?;
-    // Who changes a table looks at what there is now.
-    if open.made.is_of(connection.committed_catalog_version()) || matches!(statement.body, Body::Define(_)) {
-        return None;
-    }
-    open.made.outdated_relation(&connection.made_by_now(), &connection.catalog(), statement)
 }

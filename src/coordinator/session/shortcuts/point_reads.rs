@@ -12,7 +12,6 @@
 //!   a batch end with the first that does not predate it (`kv/reads.rs`).
 //! - Only the first read waits for a commit or a leader, under its own timeout.
 
-use super::{Session, activity, prepared::Prepared, retry::may_read_again};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -21,9 +20,9 @@ use crate::{
         types::DataType,
         value::Value,
     },
-    catalog::Catalog,
     coordinator::{
-        execution::{program, read_ahead::may_read_keys},
+        execution::{admission::ahead::{ReadPermit, within_time}, program},
+        session::{Session, activity, prepared::Prepared, retry::may_read_again},
         state::connection::Connection,
     },
     error::Result,
@@ -43,16 +42,16 @@ use crate::{
     },
     txn::{Broken, ReadView, SchemaVersion, Snapshot, TableUse},
 };
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 /// Rows of more bytes are charged to the core's budget, and their buffers are not kept for the next run.
 const UNCHARGED_BYTES: usize = 4 << 10;
 
 /// The state of a run. Its buffers last from one run to the next.
 #[derive(Default)]
-pub(super) struct ReadRun {
-    /// The catalog of all its plans, while it lasts.
-    catalog: Option<Arc<Catalog>>,
+pub struct ReadRun {
+    /// Present while it lasts.
+    permit: Option<ReadPermit>,
     /// Present if the reads are one transaction.
     shared: Option<Snapshot>,
     statements: Vec<(Rc<Prepared>, TableUse)>,
@@ -149,19 +148,11 @@ impl PointReads<'_> {
     }
 
     fn open(&mut self) -> bool {
-        let Session { connection, state, reads, deferred_portal, .. } = &mut *self.0;
-        let shard = &connection.core.shard;
-        let is_possible = deferred_portal.is_none()
-            && state.ahead.is_empty()
-            && !connection.core.stopping.get()
-            && !connection.granted.is_pending()
-            && !connection.advisory.is_in_use()
-            && !connection.temporary.has_catalog()
-            && may_read_keys(connection)
-            && !shard.control().has_missed_catalog()
-            && !shard.scratch().budget().has_many_results();
-        reads.catalog = is_possible.then(|| shard.catalog());
-        is_possible
+        let Session { connection, shortcuts, reads, deferred_portal, .. } = &mut *self.0;
+        let is_next = deferred_portal.is_none() && shortcuts.is_idle() && !connection.core.stopping.get();
+        let has_room = !connection.core.shard.scratch().budget().has_many_results();
+        reads.permit = if is_next && has_room { ReadPermit::of(connection) } else { None };
+        reads.permit.is_some()
     }
 
     /// Makes the reads of the run one transaction, of which the caller must add all. False if its snapshot would need the timestamp
@@ -191,10 +182,10 @@ impl PointReads<'_> {
     #[inline]
     pub fn add(&mut self, prepared: Rc<Prepared>, values: &[Value]) -> Option<()> {
         let (connection, run) = (&self.0.connection, &mut self.0.reads);
-        let (catalog, statement) = (run.catalog.as_deref()?, prepared.plan().last());
+        let (permit, statement) = (run.permit.as_ref()?, prepared.plan().last());
         let read = DirectRead::of(&statement)?;
-        let keyspace = catalog.keyspace(read.source.table.keyspace)?;
-        if !prepared.plan().is_valid_at(connection, catalog.version())
+        let keyspace = permit.catalog().keyspace(read.source.table.keyspace)?;
+        if !permit.admits(connection, prepared.plan())
             || !prepared.user_types.is_empty()
             || has_followers(connection.core.shard.kv(), keyspace)
         {
@@ -265,7 +256,7 @@ impl PointReads<'_> {
         }
         let statement = run.statements[place].0.plan().last();
         let read = DirectRead::of(&statement)?;
-        core.shard.kv().ops().record(run.catalog.as_deref()?, &read.source.table, &run.keys[place].1);
+        core.shard.kv().ops().record(run.permit.as_ref()?.catalog(), &read.source.table, &run.keys[place].1);
         let has_row = stored.and_then(|stored| match stored {
             Some(stored) => run.row.decode(&stored, &read, core.shard.scratch().budget()).map(|()| true),
             None => Ok(false),
@@ -299,7 +290,7 @@ impl PointReads<'_> {
         run.statements.clear();
         run.keys.clear();
         run.rows.clear();
-        (run.catalog, run.held, run.bytes, run.answered) = (None, None, 0, 0);
+        (run.permit, run.held, run.bytes, run.answered) = (None, None, 0, 0);
         if run.row.held.is_some() {
             run.row = PointRow::default();
         }
@@ -309,7 +300,7 @@ impl PointReads<'_> {
 impl ReadRun {
     #[inline]
     fn catalog_version(&self) -> u64 {
-        self.catalog.as_ref().map_or(0, |catalog| catalog.version())
+        self.permit.as_ref().map_or(0, |permit| permit.catalog().version())
     }
 
     /// The view for the next row: the shared snapshot, or else its latest version, which `snapshot` keeps from being collected.
@@ -342,12 +333,7 @@ impl ReadRun {
         let snapshot = shard.begin_snapshot();
         let at = self.shared.as_ref().unwrap_or(&snapshot).timestamp();
         let view = BatchView { snapshot: at, is_latest: self.shared.is_none(), catalog: self.catalog_version() };
-        let fetching = reads::fetch(shard.kv(), view, &self.keys[self.rows.len()..]);
-        let fetched = match connection.time_left() {
-            // The tablets of later statements must not use up the time of the first.
-            Some(left) => shard.env().timeout(left / 4, fetching).await.unwrap_or_default(),
-            None => fetching.await,
-        };
+        let fetched = within_time(connection, reads::fetch(shard.kv(), view, &self.keys[self.rows.len()..])).await;
         let keeps_order = view.is_latest && !shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
         for fetched in fetched.into_iter().map_while(std::convert::identity) {
             self.keep(fetched.value);
