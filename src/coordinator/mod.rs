@@ -64,9 +64,9 @@ pub use partitions::{
 pub use session::shortcuts::point_reads::{PointAnswer, PointReads};
 pub use session::{
     Session,
-    shortcuts::lookahead::{Extent, Lookahead, Reach},
     prepared::Prepared,
     protocol::{Fetch, IdleLimit, Started, Watcher},
+    shortcuts::lookahead::{Extent, Lookahead, Reach},
     tag::Tag,
 };
 pub use state::connection::UNIX_TO_2000_MICROS;

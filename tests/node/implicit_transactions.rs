@@ -149,7 +149,10 @@ fn check_follower_reads(node: &Node, other: &Node) {
     query(b, "UPDATE t SET v = v + 10 WHERE id = 3");
     assert_eq!(pipeline(a, &["UPDATE t SET v = 101 WHERE id = 3"]), "40001");
 
-    query(a, "CREATE TABLE led (id INT PRIMARY KEY, v INT) WITH (replication = 'leader'); INSERT INTO led VALUES (1, 100)");
+    query(
+        a,
+        "CREATE TABLE led (id INT PRIMARY KEY, v INT) WITH (replication = 'leader'); INSERT INTO led VALUES (1, 100)",
+    );
     query(a, "SET distdb.read_from = 'any'");
     run_without_sync(a, statement("SELECT v FROM led WHERE id = 1"));
     query(b, "UPDATE led SET v = v + 10 WHERE id = 1");
@@ -169,7 +172,10 @@ fn check_messages_before_sync(node: &Node) {
 /// From its second statement on, a pipeline counts as a transaction block.
 fn check_block_statements(node: &Node) {
     let socket = &mut connect(node);
-    assert_eq!(pipeline(socket, &["INSERT INTO log VALUES (200)", "DISCARD ALL", "SELECT 1 / 0"]), "(INSERT 0 1) 25001");
+    assert_eq!(
+        pipeline(socket, &["INSERT INTO log VALUES (200)", "DISCARD ALL", "SELECT 1 / 0"]),
+        "(INSERT 0 1) 25001"
+    );
     assert_eq!(query(socket, "SELECT count(*) FROM log WHERE id = 200"), "0");
     assert_eq!(pipeline(socket, &["DISCARD ALL", "SELECT 1"]), "(DISCARD ALL) 1");
     assert_eq!(pipeline(socket, &["LOCK log", "SELECT 1"]), "25P01");
@@ -181,7 +187,9 @@ fn check_block_statements(node: &Node) {
 /// Some statements commit in the middle of an implicit transaction. That must not end its other work.
 fn check_early_commits(node: &Node) {
     let socket = &mut connect(node);
-    let multi = |name| format!("CREATE TABLE {name} (k INT PRIMARY KEY) WITH (replication = 'multi'); INSERT INTO {name} VALUES (1)");
+    let multi = |name| {
+        format!("CREATE TABLE {name} (k INT PRIMARY KEY) WITH (replication = 'multi'); INSERT INTO {name} VALUES (1)")
+    };
     let (index, show) = ("CREATE INDEX CONCURRENTLY ON log (id)", "SELECT current_setting('app.tenant')");
     query(socket, "SET app.tenant = 1");
     for (first, second) in [(multi("m1").as_str(), multi("m2").as_str()), (index, index)] {

@@ -19,7 +19,11 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
-            admission::{Admitted, ahead::{may_read_ahead, may_run_ahead, within_time}, clock::{catch_up_late, reads_latest}},
+            admission::{
+                Admitted,
+                ahead::{may_read_ahead, may_run_ahead, within_time},
+                clock::{catch_up_late, reads_latest},
+            },
         },
         state::connection::Connection,
     },

@@ -58,7 +58,12 @@ pub fn holds_tables(statement: &Statement, connection: &Connection) -> bool {
 }
 
 /// Waits for schema changes of those tables and keeps later ones out. Returns a plan for the tables as they are then.
-pub async fn hold_tables(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value], entry: Entry) -> Result<Admitted> {
+pub async fn hold_tables(
+    execution: &mut Execution<'_>,
+    plan: &CachedPlan,
+    values: &[Value],
+    entry: Entry,
+) -> Result<Admitted> {
     'plan: for _ in 0..PLAN_TRIES_MAX {
         let statement = admit(execution, plan, values, entry).await?;
         let (cancel, timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());

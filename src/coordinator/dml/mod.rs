@@ -35,7 +35,10 @@ use crate::{
     catalog::Table,
     coordinator::execution::{
         Execution,
-        admission::{Admitted, clock::{before_nested_reads, reads_latest}},
+        admission::{
+            Admitted,
+            clock::{before_nested_reads, reads_latest},
+        },
         kept::Kept,
         visibility::restart_command,
     },

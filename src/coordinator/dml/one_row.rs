@@ -62,8 +62,7 @@ pub async fn insert_row(
         boxed(insert_child(execution, (table, &row), (tablet, writes), parents)).await?;
         return Ok(changed_one(statement, returned));
     }
-    let may_commit =
-        execution.state.admission.ends_transaction();
+    let may_commit = execution.state.admission.ends_transaction();
     let unsent = match tablet {
         Some(tablet) if commits_alone(execution) => commit(execution, table, tablet, writes).await,
         Some(tablet) if !may_commit => {

@@ -10,11 +10,9 @@ use super::{
 use crate::{
     base::value::Value,
     error::Result,
-    sql::{
-        expr::{
-            Context,
-            host::{self, HostCall},
-        },
+    sql::expr::{
+        Context,
+        host::{self, HostCall},
     },
 };
 use std::{

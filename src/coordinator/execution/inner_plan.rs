@@ -2,8 +2,8 @@
 //! index lookup join. Each run is a query of its own, with some values of the outer plan in slots.
 
 use super::{
-    batched::may_be_spurious,
     admission::followers::Followers,
+    batched::may_be_spurious,
     gather::{Place, Query},
     program::term::{self, Iterations},
 };

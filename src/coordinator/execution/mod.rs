@@ -281,7 +281,8 @@ impl Execution<'_> {
     pub fn schema_version(&self) -> Option<SchemaVersion> {
         // A DDL statement is bound again once its catalog is fixed.
         let is_defining = self.connection.catalog_change().is_some_and(|change| change.is_fixed());
-        let catalog = if is_defining { self.connection.committed_catalog_version() } else { self.state.admission.catalog() };
+        let catalog =
+            if is_defining { self.connection.committed_catalog_version() } else { self.state.admission.catalog() };
         Some(SchemaVersion { catalog, table: None })
     }
 

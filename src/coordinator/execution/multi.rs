@@ -114,7 +114,9 @@ fn is_committed(connection: &Connection, table: &Arc<Table>) -> bool {
 
 /// Whether a statement may scan a multi-leader table that its transaction has written. Reads by key need no plan of their own.
 pub fn scans_own_writes(connection: &Connection, statement: &Statement) -> bool {
-    let Some(buffer) = connection.transaction.as_ref().and_then(|open| open.pending.deferred.buffer()) else { return false };
+    let Some(buffer) = connection.transaction.as_ref().and_then(|open| open.pending.deferred.buffer()) else {
+        return false;
+    };
     let is_by_key = match &statement.body {
         Body::PointRead(_) => true,
         Body::Insert(insert) => matches!(insert.input, Node::Values { .. }),

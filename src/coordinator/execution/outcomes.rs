@@ -14,8 +14,8 @@ pub async fn serve(execution: &mut Execution<'_>, call: OutcomeCall) -> Result<V
     match call {
         OutcomeCall::Id => {
             // A statement on multi-leader tables alone has no commit, and must work without the system tablet.
-            let is_recorded =
-                execution.state.admission.multi_use() != MultiUse::Only && kv.router().is_enabled(Feature::IntegrityChecks);
+            let is_recorded = execution.state.admission.multi_use() != MultiUse::Only
+                && kv.router().is_enabled(Feature::IntegrityChecks);
             let open = execution.connection.open_transaction();
             let id = open.kv.id();
             if is_recorded && open.pending.outcome.is_none() {

@@ -12,7 +12,10 @@
 
 use super::{
     Execution,
-    admission::{Admitted, ahead::{may_read_ahead, within_time}},
+    admission::{
+        Admitted,
+        ahead::{may_read_ahead, within_time},
+    },
     gather::{Place, Query},
     key_batches::KeyBatches,
     program::{self, Mode, Reads, Run},
@@ -21,10 +24,7 @@ use super::{
 };
 use crate::{
     base::{batch::Batch, boxed::boxed, ids::TabletId, join::join_all, time::Timestamp, value::Value},
-    coordinator::state::{
-        connection::Connection, preemptible::Preemptible,
-        shared::Core,
-    },
+    coordinator::state::{connection::Connection, preemptible::Preemptible, shared::Core},
     error::{Error, Result},
     kv::Level,
     rpc::Reread,
@@ -155,13 +155,22 @@ impl QueriesAhead {
     pub async fn run(&mut self, execution: &mut Execution<'_>, queries: Vec<(Admitted, Vec<Value>)>) -> Result<()> {
         if may_run(execution) {
             let (jobs, snapshot) = run_jobs(execution, queries).await?;
-            self.keep(jobs, snapshot, execution.connection.core.shard.transactions().is_broken(Broken::IgnoresPipelineOrder));
+            self.keep(
+                jobs,
+                snapshot,
+                execution.connection.core.shard.transactions().is_broken(Broken::IgnoresPipelineOrder),
+            );
         }
         Ok(())
     }
 
     /// The rows of the statement that starts. `None` if it has to run by itself.
-    pub fn take(&mut self, execution: &mut Execution<'_>, statement: &Admitted, values: &[Value]) -> Option<Vec<Batch>> {
+    pub fn take(
+        &mut self,
+        execution: &mut Execution<'_>,
+        statement: &Admitted,
+        values: &[Value],
+    ) -> Option<Vec<Batch>> {
         let snapshot = execution.connection.kv().and_then(|open| open.snapshot()).map(|snapshot| snapshot.timestamp());
         let has_snapshot = self.snapshot == snapshot && (snapshot.is_some() || execution.is_autocommit());
         let job = self.done.pop_front()?;
@@ -198,7 +207,10 @@ fn may_run(execution: &Execution<'_>) -> bool {
 }
 
 /// Runs queries at the same time. Gives them with the snapshot of their transaction, if they have one.
-async fn run_jobs(execution: &mut Execution<'_>, queries: Vec<(Admitted, Vec<Value>)>) -> Result<(Vec<Job>, Option<Timestamp>)> {
+async fn run_jobs(
+    execution: &mut Execution<'_>,
+    queries: Vec<(Admitted, Vec<Value>)>,
+) -> Result<(Vec<Job>, Option<Timestamp>)> {
     let (core, fibers) = (execution.connection.core.clone(), execution.connection.preemptible());
     // In autocommit no transaction is opened, so that a statement which has to run by itself can still be retried.
     let own_snapshot = execution.is_autocommit().then(|| core.shard.transactions().begin_snapshot());
@@ -215,7 +227,8 @@ async fn run_jobs(execution: &mut Execution<'_>, queries: Vec<(Admitted, Vec<Val
         jobs.push(job);
     }
     execution.state.context = None;
-    let batch_view = BatchView { snapshot: view.snapshot, is_latest: false, catalog: execution.state.admission.catalog() };
+    let batch_view =
+        BatchView { snapshot: view.snapshot, is_latest: false, catalog: execution.state.admission.catalog() };
     let batches = KeyBatches::new(core.shard.kv().clone(), batch_view);
     let running = or(run_all(&mut jobs, (&core, &batches, view)), batches.serve());
     let limited = async {

@@ -99,13 +99,16 @@ pub(super) fn locking_program<'s>(
     statement: &'s Statement,
     parameters: &[Value],
 ) -> Option<&'s ReadProgram> {
-    program::of(statement).filter(|it| it.locks && !execution.state.admission.reads_followers() && it.has_valid_limits(parameters))
+    program::of(statement)
+        .filter(|it| it.locks && !execution.state.admission.reads_followers() && it.has_valid_limits(parameters))
 }
 
 /// Whether this run of a statement is to use its program.
 pub(super) fn may_run(execution: &Execution<'_>, program: &ReadProgram) -> bool {
     // The followers of a leader-follower table each have their own snapshot, which the general path keeps track of.
-    let has_one_snapshot = program.is_point || !execution.state.admission.reads_followers() || execution.state.admission.closed().is_some();
+    let has_one_snapshot = program.is_point
+        || !execution.state.admission.reads_followers()
+        || execution.state.admission.closed().is_some();
     has_one_snapshot && !program.locks && (!program.may_prove_long() || may_read_ranges(execution) && program.is_due())
 }
 

@@ -44,7 +44,8 @@ pub fn is_followed(connection: &Connection, table: TableId) -> bool {
 /// After a DDL statement: fails with 55006 if a table that is in use differs from its definition in `before`.
 pub fn check_unchanged(execution: &Execution<'_>, before: &Catalog, command: &str) -> Result<()> {
     let after = execution.connection.catalog();
-    let of_cursors = execution.connection.transaction.as_ref().map(|open| open.pending.cursors.tables()).unwrap_or_default();
+    let of_cursors =
+        execution.connection.transaction.as_ref().map(|open| open.pending.cursors.tables()).unwrap_or_default();
     let changed = |ids: &[TableId], is_alike: fn(&Table, &Table) -> bool| {
         let mut tables = ids.iter().filter_map(|id| before.table(*id));
         tables.find(|old| after.table(old.id).is_none_or(|new| !is_alike(old, new)))

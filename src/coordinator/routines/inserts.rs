@@ -5,8 +5,8 @@ use crate::{
     coordinator::{
         dml::writes_to_hold,
         execution::{
-            held_rows::{HeldRow, RUNS_BEFORE_HOLDING, before_effect},
             admission::ahead::admit_ahead,
+            held_rows::{HeldRow, RUNS_BEFORE_HOLDING, before_effect},
             visibility,
         },
     },

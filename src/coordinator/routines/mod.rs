@@ -38,9 +38,7 @@ use super::{
 };
 use crate::{
     base::value::Value,
-    sql::{
-        expr::{Context, host::HostCall},
-    },
+    sql::expr::{Context, host::HostCall},
 };
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 

@@ -37,7 +37,11 @@ use crate::{
         value::Value,
     },
     coordinator::{
-        execution::{Execution, StatementState, admission::{Clock, Entry}, kept::Kept},
+        execution::{
+            Execution, StatementState,
+            admission::{Clock, Entry},
+            kept::Kept,
+        },
         routines::Routines,
         state::{
             cancel::Timer,
@@ -57,11 +61,15 @@ use crate::{
 };
 use admit::memory_of_values;
 use cursor::begin_portal;
-use shortcuts::{Shortcuts, lookahead::{self, Lookahead, Reach}, point_reads};
 use portals::{Portal, Portals, cannot_be_run};
 use prepared::Prepared;
 use protocol::{IdleLimit, Started, Watcher};
 use run::Run;
+use shortcuts::{
+    Shortcuts,
+    lookahead::{self, Lookahead, Reach},
+    point_reads,
+};
 use std::{rc::Rc, time::Duration};
 
 /// One client's session.

@@ -15,7 +15,10 @@ use crate::{
     coordinator::{
         execution::{
             Execution, READ_TRIES_MAX,
-            admission::{Admitted, Clock, admit, clock::{before_nested_reads, reads_latest}},
+            admission::{
+                Admitted, Clock, admit,
+                clock::{before_nested_reads, reads_latest},
+            },
         },
         routines::is_raised,
         state::{checkpoint::Checkpoint, connection::Connection},
@@ -120,7 +123,8 @@ impl Retry {
     fn of_change(execution: &Execution<'_>) -> Retry {
         let (is_autocommit, start) = (execution.is_autocommit(), Checkpoint::of(execution.connection));
         // Multi-leader tables have no conflicts and no elections to wait out.
-        let tries = if execution.state.admission.multi_use() == MultiUse::Only { READ_TRIES_MAX } else { CONFLICT_TRIES_MAX };
+        let tries =
+            if execution.state.admission.multi_use() == MultiUse::Only { READ_TRIES_MAX } else { CONFLICT_TRIES_MAX };
         Retry { is_read: false, is_autocommit, tries_left: tries - 1, conflicts: 0, start }
     }
 

@@ -11,9 +11,9 @@ use super::{
     protocol::Started,
     read,
     retry::run_with_retries,
+    shortcuts::answer_or_admit,
     tag::Tag,
     utility::{run_utility, text_rows},
-    shortcuts::answer_or_admit,
 };
 use crate::{
     base::{
@@ -166,8 +166,7 @@ async fn run_writing_query(
     values: Vec<Value>,
 ) -> Result<(Tag, Option<Kept>)> {
     if let Tree::Routine(tree) = prepared.parsed().tree() {
-        let is_alone =
-            session.last_in_batch && !session.in_block;
+        let is_alone = session.last_in_batch && !session.in_block;
         session.state.has_ended_transaction = is_alone.then(Rc::default);
         let outputs = run_call(&mut session.execution(), statement, values).await?;
         return Ok((tree.tag().into(), prepared.returns_rows().then_some(outputs)));

@@ -1,7 +1,9 @@
 //! The state of a session before a statement, to which it returns if the statement runs again. The transaction itself takes back
 //! the statement's reads and writes (`kv/transaction/refresh.rs`).
 
-use super::{advisory::SessionLocks, connection::Connection, drawn::DrawnValues, pending_work::WorkMark, settings::SettingValues};
+use super::{
+    advisory::SessionLocks, connection::Connection, drawn::DrawnValues, pending_work::WorkMark, settings::SettingValues,
+};
 use crate::{
     base::boxed::boxed,
     error::Result,

@@ -219,8 +219,8 @@ impl Connection {
         self.granted.dismiss();
         let Some(open) = self.transaction.as_mut().filter(|open| !open.failed) else { return Ok(()) };
         let watched = open.kv.take_watched_reads();
-        let again_from =
-            (may_run_again && is_exact && reruns == 0 && open.pending.deferred.is_empty()).then(|| before.unwrap_or_default());
+        let again_from = (may_run_again && is_exact && reruns == 0 && open.pending.deferred.is_empty())
+            .then(|| before.unwrap_or_default());
         let full_scans = match (is_exact && !is_last, has_table_lock) {
             (false, _) => FullScans::None,
             (true, false) => FullScans::Aggregated,

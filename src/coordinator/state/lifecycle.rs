@@ -1,7 +1,8 @@
 //! How the transaction of a connection begins and ends, and what it does at the start of each statement and attempt.
 
 use super::{
-    connection::Connection, notifications::Action, pending_work::PendingWork, replica_constraints::Tightened, transaction::SessionTransaction,
+    connection::Connection, notifications::Action, pending_work::PendingWork, replica_constraints::Tightened,
+    transaction::SessionTransaction,
 };
 use crate::{
     base::{boxed::boxed, features::Feature, ids::TableId},

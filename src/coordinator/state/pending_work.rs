@@ -45,7 +45,11 @@ impl PendingWork {
     #[inline]
     pub fn has_effects(&self) -> bool {
         let PendingWork { deferred, audited: _, constraints, cursors, actions, outcome } = self;
-        !(deferred.is_empty() && constraints.is_empty() && cursors.is_empty() && actions.is_empty() && outcome.is_none())
+        !(deferred.is_empty()
+            && constraints.is_empty()
+            && cursors.is_empty()
+            && actions.is_empty()
+            && outcome.is_none())
     }
 
     /// A mark for [`PendingWork::discard_from`].

@@ -1,6 +1,9 @@
 //! The transaction of a session: a [`kv::Transaction`] and what SQL adds to it.
 
-use super::{pending_work::{PendingWork, WorkMark}, visibility::Made};
+use super::{
+    pending_work::{PendingWork, WorkMark},
+    visibility::Made,
+};
 use crate::{
     error::Result,
     kv::{self, Kv},
@@ -73,8 +76,7 @@ impl SessionTransaction {
             savepoints: _,
             started_micros: _,
         } = self;
-        kv.catalog_change().is_none()
-            && pending.is_empty()
+        kv.catalog_change().is_none() && pending.is_empty()
     }
 
     /// Between two statements: under READ COMMITTED the next one takes a new snapshot.

@@ -16,9 +16,13 @@ use crate::{
 use std::rc::Rc;
 
 /// Before `portal` is started with a limit of `rows_max`: tells the session of the reads that are waiting directly behind it.
-pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, (portal, rows_max): (&str, usize), sync_follows: bool) {
-    let Some(Lookahead { mut reach, reads_max }) = backend.lookahead(portal, sync_follows)
-    else {
+pub(super) fn announce_reads<B: Backend>(
+    input: &Input,
+    backend: &mut B,
+    (portal, rows_max): (&str, usize),
+    sync_follows: bool,
+) {
+    let Some(Lookahead { mut reach, reads_max }) = backend.lookahead(portal, sync_follows) else {
         return;
     };
     let mut reads = Vec::new();

@@ -203,7 +203,12 @@ impl Writer {
             if open.pending.cursors.follows(table.id) {
                 open.kv.begin_statement();
                 for deleted in mutations.iter().filter(|mutation| is_delete(mutation)) {
-                    open.pending.cursors.note_move(open.kv.statement(), &deleted.key, None, core.shard.scratch().budget());
+                    open.pending.cursors.note_move(
+                        open.kv.statement(),
+                        &deleted.key,
+                        None,
+                        core.shard.scratch().budget(),
+                    );
                 }
             }
             open.pending.deferred.push(StatementWrites {

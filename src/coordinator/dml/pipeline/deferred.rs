@@ -93,7 +93,8 @@ pub async fn set_constraints(
     let budget = execution.connection.core.shard.scratch().budget().clone();
     let open = execution.connection.open_transaction();
     open.kv.begin_statement();
-    oids.into_iter().try_for_each(|oid| open.pending.constraints.set_mode(oid, is_deferred, open.kv.statement(), &budget))?;
+    oids.into_iter()
+        .try_for_each(|oid| open.pending.constraints.set_mode(oid, is_deferred, open.kv.statement(), &budget))?;
     if is_deferred { Ok(()) } else { run_pending(execution, false).await }
 }
 

@@ -14,7 +14,10 @@ use crate::{
     base::{boxed::boxed, fiber, ids::TabletId, time::Timestamp, value::Value},
     catalog::{Catalog, ReplicationMode},
     control::OVERDUE,
-    coordinator::{execution::{Execution, read::reads_raft_only}, state::connection::Connection},
+    coordinator::{
+        execution::{Execution, read::reads_raft_only},
+        state::connection::Connection,
+    },
     error::Result,
     kv::{Level, reads},
     sql::{
@@ -40,7 +43,12 @@ enum Reach {
 }
 
 /// Makes the statement's snapshot include all that was acknowledged before it.
-pub(super) async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: &[Value], clock: Clock) -> Result<()> {
+pub(super) async fn catch_up(
+    execution: &mut Execution<'_>,
+    statement: &Statement,
+    values: &[Value],
+    clock: Clock,
+) -> Result<()> {
     execution.state.admission.closed = None;
     if let Some(staleness) = execution.connection.settings.consistency().max_staleness
         && boxed(super::followers::use_closed(execution, statement, staleness)).await?

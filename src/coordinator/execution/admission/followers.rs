@@ -50,7 +50,11 @@ impl Followers {
 
 /// Gives a statement a closed snapshot if it is a transaction of its own that only reads Raft tables. False if it needs a current
 /// one.
-pub(super) async fn use_closed(execution: &mut Execution<'_>, statement: &Statement, staleness: Duration) -> Result<bool> {
+pub(super) async fn use_closed(
+    execution: &mut Execution<'_>,
+    statement: &Statement,
+    staleness: Duration,
+) -> Result<bool> {
     let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
     let catalog = connection.catalog();
     let is_raft = |(id, _): &(_, u32)| {

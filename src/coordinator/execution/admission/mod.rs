@@ -149,7 +149,12 @@ impl Admission {
 }
 
 /// Readies a statement to run. Its snapshot, which its first read or write takes, then has all that it must see.
-pub async fn admit(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value], entry: Entry) -> Result<Admitted> {
+pub async fn admit(
+    execution: &mut Execution<'_>,
+    plan: &CachedPlan,
+    values: &[Value],
+    entry: Entry,
+) -> Result<Admitted> {
     let admission = &mut execution.state.admission;
     admission.ends_transaction = entry.is_last && !execution.connection.is_in_block();
     (admission.skips_oracle, admission.reads_followers, admission.closed) = (false, false, None);
@@ -214,7 +219,8 @@ fn unchanged_plan(execution: &mut Execution<'_>, plan: &CachedPlan, clock: Clock
     if shard.router().has_other_nodes() || shard.control().clock_may_lag() || !connection.has_shortcuts() {
         return None;
     }
-    let version = connection.shared_catalog_version().filter(|version| execution.state.admission.made.is_of(*version))?;
+    let version =
+        connection.shared_catalog_version().filter(|version| execution.state.admission.made.is_of(*version))?;
     if connection.transaction.as_ref().is_some_and(|open| open.kv.snapshot().is_some() && !open.made.is_of(version)) {
         return None;
     }

@@ -19,9 +19,9 @@ use crate::{
     kv::reads,
     shard::Shard,
     sql::{
-        settings::ROW_PROGRAM_SWITCHES,
         plan::{JoinKind, Node},
         program::read::{self, Access, Arguments, Join, OneRow, Step, Term},
+        settings::ROW_PROGRAM_SWITCHES,
     },
 };
 

@@ -124,9 +124,10 @@ async fn answer_by_calls(
         }
         None => shortcuts.queries.take(execution, statement, values),
         Some((Reach::Queries(_), following)) => {
-            let queries = std::iter::once((prepared.clone(), values.to_vec())).chain(following).map_while(|(it, values)| {
-                Some((admit_ahead(execution.connection, it.plan()).filter(|_| it.plan().is_short())?, values))
-            });
+            let queries =
+                std::iter::once((prepared.clone(), values.to_vec())).chain(following).map_while(|(it, values)| {
+                    Some((admit_ahead(execution.connection, it.plan()).filter(|_| it.plan().is_short())?, values))
+                });
             let queries = queries.collect();
             boxed(shortcuts.queries.run(execution, queries)).await?;
             shortcuts.queries.take(execution, statement, values)

@@ -21,7 +21,10 @@ use crate::{
         value::Value,
     },
     coordinator::{
-        execution::{admission::ahead::{ReadPermit, within_time}, program},
+        execution::{
+            admission::ahead::{ReadPermit, within_time},
+            program,
+        },
         session::{Session, activity, prepared::Prepared, retry::may_read_again},
         state::connection::Connection,
     },

@@ -4,8 +4,15 @@ use crate::{base::hash::FixedState, sql::plan::statistics::ExchangeMode};
 use std::hash::{BuildHasher, Hash, Hasher};
 
 /// A prepared statement is planned again when one of these changes.
-const PLAN_SETTINGS: [&str; 7] =
-    ["distdb.exchange", "distdb.row_programs", "distdb.shortcuts", "search_path", "role", "row_security", "session_authorization"];
+const PLAN_SETTINGS: [&str; 7] = [
+    "distdb.exchange",
+    "distdb.row_programs",
+    "distdb.shortcuts",
+    "search_path",
+    "role",
+    "row_security",
+    "session_authorization",
+];
 /// These make up the style in which literals are read. A prepared statement keeps the style of its first plan.
 const STYLE_SETTINGS: [&str; 6] =
     ["bytea_output", "extra_float_digits", "DateStyle", "IntervalStyle", "array_nulls", "TimeZone"];
@@ -27,7 +34,13 @@ impl PlannerSettings {
     pub(super) fn read<'a>(text: impl Fn(&str) -> &'a str, login: &str) -> PlannerSettings {
         let plan = PLAN_SETTINGS.map(|name| text(name).to_owned());
         let style = STYLE_SETTINGS.map(|name| text(name).to_owned());
-        PlannerSettings { hash: FixedState.hash_one((&plan, &style, login)), plan, style, login: login.to_owned(), is_without_shortcuts: text("distdb.shortcuts") == "off" }
+        PlannerSettings {
+            hash: FixedState.hash_one((&plan, &style, login)),
+            plan,
+            style,
+            login: login.to_owned(),
+            is_without_shortcuts: text("distdb.shortcuts") == "off",
+        }
     }
 
     /// Whether plans follow the changes of a setting.
