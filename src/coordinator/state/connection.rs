@@ -168,9 +168,7 @@ impl Connection {
             connection.core.access.borrow().enter(process_id, role)?;
         }
         connection.show_superuser();
-        if let Some(warning) = replaced {
-            connection.warning(warning);
-        }
+        replaced.into_iter().for_each(|warning| connection.warning(warning));
         super::pg_dump::greet(&mut connection);
         Ok(connection)
     }
