@@ -159,13 +159,13 @@ fn check_follower_reads(node: &Node, other: &Node) {
     assert_eq!(pipeline(a, &["UPDATE led SET v = 101 WHERE id = 1"]), "40001");
 }
 
-/// Only a statement that is its whole transaction may commit inside a procedure.
+/// Only the first statement of a pipeline may commit inside a procedure.
 fn check_messages_before_sync(node: &Node) {
     let socket = &mut connect(node);
     let commits = || statement("DO $$BEGIN COMMIT; END$$");
     let (close, flush) = (message(b'C', b"P\0"), message(b'H', b""));
     assert_eq!(ask(socket, &[commits(), close.clone(), flush, sync()], 1), "(DO)");
-    assert_eq!(ask(socket, &[commits(), close, statement("SELECT 1"), sync()], 1), "2D000");
+    assert_eq!(ask(socket, &[commits(), close, statement("SELECT 1"), sync()], 1), "(DO) 1");
     assert_eq!(pipeline(socket, &["SELECT 1", "DO $$BEGIN ROLLBACK; END$$"]), "1 2D000");
 }
 

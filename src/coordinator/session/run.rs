@@ -166,8 +166,7 @@ async fn run_writing_query(
     values: Vec<Value>,
 ) -> Result<(Tag, Option<Kept>)> {
     if let Tree::Routine(tree) = prepared.parsed().tree() {
-        let is_alone = session.last_in_batch && !session.in_block;
-        session.state.has_ended_transaction = is_alone.then(Rc::default);
+        session.state.has_ended_transaction = (!session.in_block).then(Rc::default);
         let outputs = run_call(&mut session.execution(), statement, values).await?;
         return Ok((tree.tag().into(), prepared.returns_rows().then_some(outputs)));
     }
