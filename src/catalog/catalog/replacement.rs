@@ -108,7 +108,8 @@ pub fn is_copied_from(catalog: &Catalog, keyspace: KeyspaceId) -> bool {
     pending(catalog).any(|it| catalog.table(it.change.table).is_some_and(|table| table.keyspace == keyspace))
 }
 
-/// Whether a table has changed its replication since it had this descriptor. Nothing else gives it another keyspace.
+/// Whether the change of the catalog that followed this descriptor has switched the table's replication. Nothing else gives it
+/// another keyspace. A further switch may bring it back to the old one, so later readers ask `RetiredStorage::was_copied`.
 pub fn has_switched(catalog: &Catalog, old: &Table) -> bool {
     catalog.table(old.id).is_some_and(|new| new.keyspace != old.keyspace)
 }

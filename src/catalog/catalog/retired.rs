@@ -83,9 +83,17 @@ pub struct RetiredStorage {
     pub table: NamedTable,
     /// Empty for a leader-follower table, whose lost rows follow from the fork of a log.
     pub written: Vec<WrittenBefore>,
+    /// Whether a change of replication has retired it. Releases up to 0.3 neither write nor read this.
+    #[serde(default)]
+    pub has_switched: Option<bool>,
 }
 
 impl RetiredStorage {
+    /// Whether its rows live on in another storage, which lacks the late writes to this one.
+    pub fn was_copied(&self, catalog: &Catalog) -> bool {
+        self.has_switched.unwrap_or_else(|| super::replacement::has_switched(catalog, &self.table.table))
+    }
+
     /// The key of a storage's row.
     pub fn key(storage: StorageId) -> Vec<u8> {
         row_key(0, storage.0)

@@ -16,11 +16,7 @@ use crate::{
         types::Types,
         value::Value,
     },
-    catalog::{
-        Catalog, Table, key_text, replacement,
-        retired::{NamedTable, RetiredStorage},
-        system_tablet,
-    },
+    catalog::{Catalog, Table, key_text, retired::NamedTable},
     coordinator::{
         Session, Startup,
         jobs::{POLL, change_catalog, retry_after, running},
@@ -31,6 +27,7 @@ use crate::{
         },
     },
     error::{Error, Result},
+    kv::retired_storage,
     replication::multi::proto::Entry,
     sql::record::json_members,
     storage::lsm::Latest,
@@ -96,30 +93,29 @@ pub(super) async fn run(core: Weak<Core>) {
     }
 }
 
-/// What is known of a storage that the catalog calls gone. `None` if no leader-follower or multi-leader table has had it.
-pub(super) async fn retired(core: &Core, storage: StorageId) -> Result<Option<RetiredStorage>> {
-    // A core installs a catalog before the system tablet has learnt the decision. These wait for it, and pass its timestamp.
-    core.shard.control().refresh_catalog().await?;
-    core.shard.control().catch_up().await?;
-    let system = system_tablet(&core.shard.catalog());
-    let row = core.shard.kv().get_latest(system, RetiredStorage::key(storage), None).await?;
-    row.as_deref().map(RetiredStorage::decode).transpose()
-}
-
 /// Finds the tables of storages, current or retired, for keys in ascending order.
 struct Tables<'a> {
     core: &'a Core,
     catalog: &'a Catalog,
     last: Option<(StorageId, Option<Arc<NamedTable>>)>,
+    /// See `RetiredStorage::was_copied`.
+    was_last_copied: bool,
 }
 
-impl Tables<'_> {
+impl<'a> Tables<'a> {
+    fn new(core: &'a Core, catalog: &'a Catalog) -> Tables<'a> {
+        Tables { core, catalog, last: None, was_last_copied: false }
+    }
+
     async fn of(&mut self, storage: StorageId) -> Result<Option<Arc<NamedTable>>> {
         if self.last.as_ref().is_none_or(|(last, _)| *last != storage) {
-            let table = match self.catalog.is_gone(storage) {
-                true => retired(self.core, storage).await?.map(|retired| retired.table),
-                false => self.catalog.table_of_storage(storage).and_then(|table| self.catalog.named(table)),
+            let retired = match self.catalog.is_gone(storage) {
+                true => retired_storage(self.core.shard.kv(), storage).await?,
+                false => None,
             };
+            self.was_last_copied = retired.as_ref().is_some_and(|retired| retired.was_copied(self.catalog));
+            let current = || self.catalog.table_of_storage(storage).and_then(|table| self.catalog.named(table));
+            let table = retired.map(|retired| retired.table).or_else(current);
             self.last = Some((storage, table.map(Arc::new)));
         }
         Ok(self.last.as_ref().and_then(|(_, table)| table.clone()))
@@ -130,7 +126,7 @@ impl Tables<'_> {
 async fn save(core: &Rc<Core>, tree: &Transactions, divergence: Divergence) -> Result<usize> {
     core.shard.control().refresh_catalog().await?;
     let (catalog, mut saved) = (core.shard.catalog(), 0);
-    let mut tables = Tables { core, catalog: &catalog, last: None };
+    let mut tables = Tables::new(core, &catalog);
     let mut latest = tree.lsm().latest(Vec::new(), divergence.since);
     loop {
         let page = next_page(&mut tables, (tree, &mut latest), divergence).await?;
@@ -155,15 +151,15 @@ async fn save_hinted(core: Weak<Core>, late: Vec<Entry>) -> Result<()> {
 }
 
 /// Saves records of multi-leader tables, and returns the number of rows. A record's siblings are numbered in the column `epoch`.
-/// A late delete has lost nothing, unless a change of replication has taken its row to another keyspace.
+/// A late delete has lost nothing, unless a change of replication has copied its row.
 pub(in crate::coordinator) async fn save_records(core: &Rc<Core>, records: Vec<Entry>) -> Result<usize> {
     let (catalog, mut versions, mut saved) = (core.shard.catalog(), Vec::new(), 0);
-    let mut tables = Tables { core, catalog: &catalog, last: None };
+    let mut tables = Tables::new(core, &catalog);
     for Entry { key, record } in records {
         let Some((storage, ..)) = key::split(&key) else { continue };
         let Some(table) = tables.of(storage).await? else { continue };
         let header = merge::header(&record)?;
-        if header.row.is_none() && replacement::has_switched(&catalog, &table.table) {
+        if header.row.is_none() && tables.was_last_copied {
             let (table, key) = (table.clone(), key.to_vec());
             versions.push(RowVersion { table, tablet: None, epoch: 0, key, row: None, at: header.stamp });
         }
@@ -186,7 +182,7 @@ pub(super) async fn save_unreadable(
     keys: Vec<(StorageId, Option<Vec<u8>>)>,
 ) -> Result<usize> {
     let (catalog, mut rows) = (core.shard.catalog(), Vec::new());
-    let mut tables = Tables { core, catalog: &catalog, last: None };
+    let mut tables = Tables::new(core, &catalog);
     for (storage, key) in keys {
         let Some(table) = tables.of(storage).await? else { continue };
         let key = match key {

@@ -20,6 +20,7 @@ use crate::{
         state::shared::Core,
     },
     error::{Error, Result},
+    kv::retired_storage,
     replication::multi::{
         AppliedSet,
         proto::{Entry, MergeRequest},
@@ -66,7 +67,7 @@ async fn save_late_writes(core: &Rc<Core>, catalog: &Catalog, tablet: TabletId, 
     let salvage = core.shard.tablets().multi().salvage();
     let is_due = |storage: &StorageId| catalog.is_gone(*storage) && !salvage.is_searched(tablet, *storage);
     for storage in replica.storages().await?.into_iter().filter(is_due) {
-        let Some(retired) = divergent::retired(core, storage).await? else { continue };
+        let Some(retired) = retired_storage(core.shard.kv(), storage).await? else { continue };
         let before = retired.written.iter().find(|before| before.tablet == tablet);
         let Some(mut pages) = before.and_then(|before| replica.late_records(storage, before)) else { continue };
         let mut rows = 0;

@@ -8,13 +8,14 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
+        ids::StorageId,
         merge::{Change, Mutation},
         modes::Conflict,
         sqlstate::SqlState,
     },
-    catalog::{Table, replacement},
+    catalog::{Catalog, Table},
     error::{Effect, Error, Result},
-    kv::Kv,
+    kv::{Kv, retired_storage},
     replication::multi::proto::Entry,
     sql::{execute::memory::Held, own_rows::OwnRow},
     tablet::multi::records_of,
@@ -58,23 +59,25 @@ impl Buffer {
         range.filter_map(|(_, places)| self.last_of(places))
     }
 
-    /// The written rows, as records, of each table that is changing its replication or has done so.
-    fn copies_for_changing_tables(&self, kv: &Kv) -> Result<Vec<(Arc<Table>, Vec<Entry>)>> {
-        let (catalog, mut copies) = (kv.router().catalog(), Vec::<(Arc<Table>, Vec<Entry>)>::new());
+    /// The tables that still exist in a catalog, but have lost the storage that was written.
+    fn retired_tables(&self, catalog: &Catalog) -> BTreeMap<StorageId, &Table> {
+        let tables = self.statements.iter().map(|statement| &*statement.table);
+        let retired = tables.filter(|table| catalog.is_gone(table.storage) && catalog.table(table.id).is_some());
+        retired.map(|table| (table.storage, table)).collect()
+    }
+
+    /// Lists the rows of such a table if a change of replication has retired its storage, and tells whether it has. TRUNCATE would
+    /// have removed them anyway.
+    async fn list_if_overtaken(&self, kv: &Kv, table: &Table) -> Result<bool> {
+        if !retired_storage(kv, table.storage).await?.is_some_and(|it| it.was_copied(&kv.router().catalog())) {
+            return Ok(false);
+        }
         let record = |own: OwnRow<'_>| -> Result<Entry> {
             let change = own.row.map_or(Change::Delete, |row| Change::Put(row.to_vec()));
-            let record = change.apply(None, kv.router().tablets().multi().now());
-            let record = record.map_err(|error| failed_after_commit("multi-leader tables", &error))?;
+            let record = change.apply(None, kv.router().tablets().multi().now())?;
             Ok(Entry { key: own.key.to_vec().into(), record: record.into() })
         };
-        for StatementWrites { table, .. } in &self.statements {
-            if (replacement::pending_for(&catalog, table.id).is_some() || replacement::has_switched(&catalog, table))
-                && copies.iter().all(|(copied, _)| copied.storage != table.storage)
-            {
-                copies.push((table.clone(), self.rows(table).map(record).collect::<Result<_>>()?));
-            }
-        }
-        Ok(copies)
+        kv.hints().save_late(self.rows(table).map(record).collect::<Result<_>>()?).await.map(|()| true)
     }
 
     fn last_of(&self, places: &[(usize, usize)]) -> Option<OwnRow<'_>> {
@@ -173,34 +176,34 @@ impl DeferredWrites {
     /// Sends them after the commit. If a change of replication has overtaken them, it lists them and fails with 40003.
     pub async fn send(self, kv: &Kv) -> Result<()> {
         let Some(buffer) = self.0.map(|buffer| buffer.take()) else { return Ok(()) };
-        let mut copies = buffer.copies_for_changing_tables(kv)?;
-        let is_skipped = copies.iter().any(|(table, _)| replacement::has_switched(&kv.router().catalog(), table));
-        let sent = DeferredWrites::write(buffer, kv).await;
-        if copies.is_empty() || sent.is_ok() && !is_skipped {
-            return sent;
+        let mut catalog = kv.router().catalog();
+        let mut outcome = DeferredWrites::write(&buffer, kv, &catalog).await;
+        if outcome.is_err() {
+            boxed(kv.control().try_refresh_catalog()).await;
+            catalog = kv.router().catalog();
         }
-        boxed(kv.control().try_refresh_catalog()).await;
-        copies.retain(|(table, _)| kv.router().catalog().is_gone(table.storage));
-        let Some(name) = copies.first().map(|(table, _)| format!("\"{}\"", table.name)) else { return sent };
-        let records = copies.into_iter().flat_map(|(_, records)| records).collect();
-        kv.hints().save_late(records).await.map_err(|error| failed_after_commit(&name, &error))?;
-        let cause = "the table has changed its replication, and the rows are listed in system.divergent_ops";
-        Err(failed_after_commit(&name, &Error::new(SqlState::SERIALIZATION_FAILURE, cause)))
+        for table in buffer.retired_tables(&catalog).into_values() {
+            let failed = |error: Error| failed_after_commit(&format!("\"{}\"", table.name), &error);
+            if boxed(buffer.list_if_overtaken(kv, table)).await.map_err(failed)? {
+                let cause = "the table has changed its replication, and the rows are listed in system.divergent_ops";
+                outcome = Err(failed(Error::new(SqlState::SERIALIZATION_FAILURE, cause)));
+            }
+        }
+        outcome
     }
 
-    /// Leaves out the tables that have lost their storages. A row gets only its last version, but in a CRDT table.
-    async fn write(buffer: Buffer, kv: &Kv) -> Result<()> {
+    /// Leaves out the storages that the current `catalog` lacks. A row gets only its last version, but in a CRDT table.
+    async fn write(buffer: &Buffer, kv: &Kv, catalog: &Catalog) -> Result<()> {
         // The replicas refuse the writes if they have a newer definition than the one that is checked here.
-        let catalog = kv.router().catalog();
         buffer.check_definitions(kv).map_err(|error| failed_after_commit("multi-leader tables", &error))?;
         let Buffer { statements, by_key } = buffer;
-        for (number, StatementWrites { table, access, mutations, _held, .. }) in statements.into_iter().enumerate() {
+        for (number, StatementWrites { table, access, mutations, .. }) in statements.iter().enumerate() {
             let Some(table) = catalog.table_of_storage(table.storage) else { continue };
-            let is_sent = |(place, mutation): &(usize, Mutation)| {
+            let is_sent = |(place, mutation): &(usize, &Mutation)| {
                 table.conflict() == Some(Conflict::Crdt)
                     || by_key.get(&mutation.key).and_then(|places| places.last()) == Some(&(number, *place))
             };
-            let mutations = mutations.into_iter().enumerate().filter(is_sent).map(|(_, it)| it).collect();
+            let mutations = mutations.iter().enumerate().filter(is_sent).map(|(_, it)| it.clone()).collect();
             let written = access.quorums(kv, table).write(mutations, false).await;
             written.map_err(|error| failed_after_commit(&format!("\"{}\"", table.name), &error))?;
         }

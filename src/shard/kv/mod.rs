@@ -31,7 +31,7 @@ pub use transaction::{
     AfterLock, CatalogAccess, CatalogChange, CatalogLocks, Fencing, FullScans, InFlight, InnerReads, Level, Loader,
     Mark, ReadSet, Recorder, Scan, Transaction, WatchedReads, WriteBatch, concurrent_change, is_conflict,
 };
-pub use transaction::{DeferredRow, outcome_unknown};
+pub use transaction::{DeferredRow, outcome_unknown, retired_storage};
 
 use self::{
     liveness::Liveness,

@@ -44,6 +44,7 @@ pub use inner_reads::InnerReads;
 pub use load::{InFlight, Loader};
 pub use ordered::is_conflict;
 pub use read_set::{Mark, ReadSet};
+pub use retire::retired_storage;
 pub use scan::Scan;
 pub(super) use second_phase::Unconfirmed;
 pub use serializable::Recorder;

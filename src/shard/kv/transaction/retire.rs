@@ -2,6 +2,7 @@
 
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         features::Feature,
         ids::{Seat, StorageId, TabletId},
         join::join_all,
@@ -46,12 +47,24 @@ pub(super) async fn writes(kv: &Kv, base: &Catalog, catalog: &Catalog) -> Result
     for table in tables {
         let (Some(named), tablets) = (base.named(table), tablets_of(table)) else { continue };
         let written = written.iter().filter(|it| tablets.contains(&it.tablet)).cloned().collect();
-        let row = RetiredStorage { table: named, written }.encode()?;
+        let has_switched = Some(replacement::has_switched(catalog, table));
+        let row = RetiredStorage { table: named, written, has_switched }.encode()?;
         writes.push(Write { key: RetiredStorage::key(table.storage), kind: WriteKind::Put(row) });
         slot.extend(table.storage.0.to_be_bytes());
     }
     writes.push(Write { key: slot_key, kind: WriteKind::Put(slot) });
     Ok(writes)
+}
+
+/// What is known of a storage that the catalog calls gone. `None` if no leader-follower or multi-leader table has had it.
+pub fn retired_storage(kv: &Kv, storage: StorageId) -> Boxed<'_, Result<Option<RetiredStorage>>> {
+    boxed(async move {
+        // A core installs a catalog before the system tablet has learnt the decision. These wait for it, and pass its timestamp.
+        kv.control().refresh_catalog().await?;
+        kv.control().catch_up().await?;
+        let row = kv.get_latest(system_tablet(&kv.router().catalog()), RetiredStorage::key(storage), None).await?;
+        row.as_deref().map(RetiredStorage::decode).transpose()
+    })
 }
 
 /// Asks the replicas of multi-leader tablets what they have written. One that does not answer is judged by what its peers last
