@@ -68,7 +68,8 @@ impl Availability {
         let mut found = Availability { partitions: topology.tablets.len(), ..Availability::default() };
         let (mut spares, mut impaired) = (Vec::new(), BTreeMap::new());
         let in_use = LazyCell::new(|| tablets_with_tables(catalog));
-        for (&id, tablet) in &topology.tablets {
+        let unused = topology.unused_tablets(&catalog.tablets());
+        for (&id, tablet) in topology.tablets.iter().filter(|(id, _)| !unused.contains(id)) {
             let works = |place: &Place| is_up(place.seat.node) && !out.contains(&(place.seat.node, id));
             let can_pause = matches!(tablet.mode, Mode::Leader | Mode::Multi);
             let replicates = |place: &Place| works(place) && !(can_pause && paused.contains(&place.seat.node));

@@ -108,20 +108,22 @@ fn ailing(topology: &Topology, statuses: &[Status]) -> Vec<Value> {
 }
 
 /// Why statements would fail here, for `/ready`: partitions of which this node does not reach a majority that works, or no
-/// leader. Rows are served without the system tablet, so that does not count. `statuses` are those of the node's cores.
+/// leader. Rows are served without the system tablet, so that does not count, nor do unused tablets. `statuses` are those of
+/// the node's cores.
 pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result::Result<(), String> {
     let Some(topology) = replicated(shard) else { return Ok(()) };
     if shard.control().is_provisional() {
         return Err(format!("only multi-leader tables are served, {}", awaited(shard)));
     }
     let ailing = || statuses.iter().flat_map(|status| &status.ailing);
-    let out = out_of_service(statuses);
+    let (out, unused) = (out_of_service(statuses), topology.unused_tablets(&shard.catalog().tablets()));
+    let counts = |id: TabletId| id != topology.system_tablet() && !unused.contains(&id);
     let has_majority = |(id, tablet): &(&TabletId, &cluster::Tablet)| {
         let works =
             |place: &&Place| !shard.control().misses(place.seat.node) && !out.contains(&(place.seat.node, **id));
         let mut working = tablet.wanted.iter().filter(works);
         match &tablet.leadership {
-            _ if **id == topology.system_tablet() => true,
+            _ if !counts(**id) => true,
             Some(state) => {
                 tablet.places().filter(works).any(|place| place.id() == state.leader) || {
                     // A failover is in flight.
@@ -146,8 +148,7 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
         return Err(format!("{lost} of {all} partitions have no majority: {}", why.join(", ")));
     }
     // What a replica here does not hear of may be there, and be found by way of others.
-    let leaderless =
-        ailing().filter(|one| one.ailment == Ailment::Leaderless && one.tablet != topology.system_tablet());
+    let leaderless = ailing().filter(|one| one.ailment == Ailment::Leaderless && counts(one.tablet));
     let confirm = |one: &Ailing| shard.env().timeout(CONFIRM_MAX, shard.router().call(one.tablet, calls::ReadBarrier));
     let confirmed = join_all(leaderless.map(|one| Box::pin(confirm(one))).collect()).await;
     match confirmed.iter().filter(|answer| !matches!(answer, Some(Ok(_)))).count() {

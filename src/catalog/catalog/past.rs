@@ -13,6 +13,35 @@ pub struct PastTime {
     /// As it was asked for, since the Unix epoch.
     pub micros: i64,
     pub snapshot: Timestamp,
+    pub imprecision: Option<Imprecision>,
+}
+
+/// Why a snapshot may lack more than the commits of the last interval before its time.
+#[derive(Clone, Copy, Debug)]
+pub enum Imprecision {
+    /// The last sample was taken so long before.
+    Gap { millis: u32 },
+    /// The nodes' clocks were so far apart.
+    Skew { millis: u32 },
+    /// The clock was set back, and has shown the time again.
+    Repeated,
+}
+
+impl PastTime {
+    /// The warning for a reader, if the snapshot may not be that of the time which was meant.
+    pub fn warning(&self) -> Option<Error> {
+        let seconds = |millis: u32| format!("{:.1} seconds", f64::from(millis) / 1000.0);
+        let cause = match self.imprecision? {
+            Imprecision::Gap { millis } => format!("no history was recorded for the {} before it", seconds(millis)),
+            Imprecision::Skew { millis } => format!("the clocks of the nodes were {} apart", seconds(millis)),
+            Imprecision::Repeated => "the clock was set back, and this is the first occurrence of that time".into(),
+        };
+        let message = format!("the data as of {} may lack earlier commits: {cause}", system_time::show(self.micros));
+        Some(
+            Error::new(SqlState::WARNING, message)
+                .with_hint("Check the rows before you use them, and try a later time."),
+        )
+    }
 }
 
 /// The definitions and the partition map at a snapshot.

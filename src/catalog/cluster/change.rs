@@ -104,6 +104,11 @@ pub(super) fn refused(message: impl Into<String>, hint: impl Into<String>) -> Er
 impl Topology {
     /// What a change makes of it; `None` if it is so already. `now` is in seconds since the Unix epoch.
     pub fn changed(&self, change: &Change, now: u64) -> Result<Option<Topology>> {
+        self.changed_with(change, now, &BTreeSet::new())
+    }
+
+    /// The same for a caller that knows the [unused tablets](Topology::unused_tablets).
+    pub fn changed_with(&self, change: &Change, now: u64, unused: &BTreeSet<TabletId>) -> Result<Option<Topology>> {
         let mut next = self.clone();
         match change {
             Change::Invite { token, until } => next.invite(token, *until, now)?,
@@ -133,7 +138,7 @@ impl Topology {
             Change::Leadership(actions) => actions.iter().for_each(|(id, epoch, action)| {
                 next.tablets.entry(*id).and_modify(|tablet| tablet.change_leadership(*epoch, action));
             }),
-            Change::Leave { name } => next.leave(name)?,
+            Change::Leave { name } => next.leave(name, unused)?,
             Change::Replace { name, until } => next.replace(name, *until, now)?,
             Change::Renew(replicas) => replicas.iter().for_each(|(tablet, place)| next.renew(*tablet, *place)),
             Change::Rebuild(all) => all.iter().try_for_each(|one| super::rebuild::apply(&mut next, one))?,
@@ -175,7 +180,7 @@ impl Topology {
 
     /// Fails if a change, which has led to this, would not come to an end while these nodes do not answer. A removal cannot be taken
     /// back, and would keep the dead node from being removed.
-    pub fn check_reach(&self, change: &Change, silent: &BTreeSet<NodeId>) -> Result<()> {
+    pub fn check_reach(&self, change: &Change, silent: &BTreeSet<NodeId>, unused: &BTreeSet<TabletId>) -> Result<()> {
         match change {
             Change::Move { to: Seat { node, .. }, .. } | Change::Transfer { to: node, .. } if silent.contains(node) => {
                 let message = format!("\"{}\" does not answer", self.name_of(*node));
@@ -185,7 +190,7 @@ impl Topology {
             Change::Leave { name } => {
                 let staying = self.members.iter().filter(|(_, member)| member.name != *name && !member.is_leaving);
                 let (missing, left): (Vec<_>, Vec<_>) = staying.partition(|(node, _)| silent.contains(node));
-                let Err(error) = self.check_copies(name, left.len()) else { return Ok(()) };
+                let Err(error) = self.check_copies(name, left.len(), unused) else { return Ok(()) };
                 let missing: Vec<&str> = missing.iter().map(|(_, member)| member.name.as_str()).collect();
                 let error = error.with_detail(format!("Not counted, as they do not answer: {}.", missing.join(", ")));
                 Err(error.with_hint("Start these again, or add a node first: distdb start --join."))
@@ -195,13 +200,13 @@ impl Topology {
     }
 
     /// Fails if so many nodes are too few for the copies that there are, without the one of this name.
-    fn check_copies(&self, name: &str, left: usize) -> Result<()> {
+    fn check_copies(&self, name: &str, left: usize, unused: &BTreeSet<TabletId>) -> Result<()> {
         let needed = |(id, tablet): (&TabletId, &Tablet)| match *id {
             // It may shrink.
             TabletId::FIRST_REPLICATED => tablet.wanted.len().min(copies_of(*id, self.copies, left)),
             _ => tablet.wanted.len(),
         };
-        let copies = self.tablets.iter().map(needed).max().unwrap_or(1);
+        let copies = self.tablets.iter().filter(|(id, _)| !unused.contains(id)).map(needed).max().unwrap_or(1);
         if left < copies.max(1) {
             let message =
                 format!("\"{name}\" cannot leave: {left} nodes would be left for {copies} replicas of each partition");
@@ -273,12 +278,20 @@ impl Topology {
         Ok(())
     }
 
-    fn leave(&mut self, name: &str) -> Result<()> {
+    fn leave(&mut self, name: &str, unused: &BTreeSet<TabletId>) -> Result<()> {
         let (node, _) = self.member(name).ok_or_else(|| no_member(&format!("\"{name}\"")))?;
         self.tablets.values_mut().for_each(|tablet| tablet.stop_growing_on(node));
         let left = self.members.iter().filter(|(other, member)| **other != node && !member.is_leaving).count();
-        self.check_copies(name, left)?;
+        self.check_copies(name, left, unused)?;
         self.members.entry(node).and_modify(|member| member.is_leaving = true);
+        // No node could take these replicas. The others keep the tablet's history.
+        for (_, tablet) in self.tablets.iter_mut().filter(|(id, _)| unused.contains(id)) {
+            for (leaving, _) in self.members.iter().filter(|(_, member)| member.is_leaving) {
+                if tablet.wanted.len() > left {
+                    tablet.give_up_replica_on(*leaving);
+                }
+            }
+        }
         let copies = self.copies_of(TabletId::FIRST_REPLICATED);
         if let Some(system) = self.tablets.get_mut(&TabletId::FIRST_REPLICATED)
             && system.wanted.len() > copies

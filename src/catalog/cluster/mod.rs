@@ -10,7 +10,7 @@
 //!
 //! Invariants: a replica that was taken away never comes back under the same name, since its node may have forgotten what it
 //! promised; a node's number is not given to another; a tablet never has fewer replicas than before a change, but for that of
-//! the system when nodes leave or are dead, or when one zone would hold its majority.
+//! the system when nodes leave or are dead, or when one zone would hold its majority, and for an unused one when nodes leave.
 //!
 //! Start with [`Topology`], then `founding.rs`, `change.rs`, `plan.rs`, `step.rs`.
 

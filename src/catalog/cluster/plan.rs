@@ -29,11 +29,16 @@ pub fn plan(topology: &Topology, gone: &BTreeSet<NodeId>, silent: &BTreeSet<Node
     let default = loads.get(&Pool::default())?;
     // Moves that rebuild the replicas of a dead node do not wait for it.
     let awaited: BTreeSet<NodeId> = silent.iter().copied().filter(|node| !must_go(node)).collect();
-    let gets_on = |tablet: &&Tablet| is_in_flight(tablet, &awaited) && default.reaches_newest(tablet);
+    // A Raft group moves nothing without its majority, and must not take the turn of a tablet that can be repaired.
+    let answers = |place: &Place| !gone.contains(&place.seat.node) && !silent.contains(&place.seat.node);
+    let is_stalled = |tablet: &Tablet| tablet.mode == Mode::Raft && !tablet.is_available(answers);
+    let gets_on =
+        |tablet: &&Tablet| is_in_flight(tablet, &awaited) && default.reaches_newest(tablet) && !is_stalled(tablet);
     let under_way = topology.tablets.values().filter(gets_on).count();
     for (id, tablet) in &topology.tablets {
         // One that is under way already may wait for a node that is gone.
-        if (!tablet.is_moving() && under_way >= MOVES_MAX) || topology.is_unrecoverable(tablet) {
+        if (!tablet.is_moving() && (under_way >= MOVES_MAX || is_stalled(tablet))) || topology.is_unrecoverable(tablet)
+        {
             continue;
         }
         let Some(place) =

@@ -16,7 +16,7 @@ use crate::{
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Which pool a tablet is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -174,6 +174,13 @@ impl Topology {
     /// How often a pool has been claimed; see [`super::Change::RemoveTablets`].
     pub fn claims(&self) -> u64 {
         self.claims
+    }
+
+    /// The tablets that hold at most history, given those that the catalog uses. No read or write of a present table needs them, so
+    /// they count neither for readiness nor for stopping or removing a node. The default pool is always needed, for schema changes.
+    pub fn unused_tablets(&self, used: &BTreeSet<TabletId>) -> BTreeSet<TabletId> {
+        let unused = self.tablets.iter().filter(|(id, tablet)| tablet.pool != Pool::default() && !used.contains(id));
+        unused.map(|(id, _)| *id).collect()
     }
 
     /// The tablets that no keyspace can need: those of unused pools, and those anchored on a node that is gone.

@@ -20,8 +20,9 @@ struct Script {
 
 impl Script {
     fn change(&mut self, change: &Change) -> String {
-        let checked =
-            |next: Option<Topology>| next.map(|next| next.check_reach(change, &self.gone).map(|()| next)).transpose();
+        let checked = |next: Option<Topology>| {
+            next.map(|next| next.check_reach(change, &self.gone, &Default::default()).map(|()| next)).transpose()
+        };
         match self.topology.changed(change, NOW).and_then(checked) {
             Ok(Some(next)) => {
                 assert_eq!(next.version, self.topology.version + 1);

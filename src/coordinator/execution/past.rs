@@ -71,10 +71,15 @@ impl PastFeed {
         core: &'a Rc<Core>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Batch>>> + 'a>> {
         Box::pin(async move {
-            match &mut self.query {
+            let rows = match &mut self.query {
                 Some(query) => query.next(core).await,
                 empty => empty.insert(start(&self.scan, parent, core).await?).next(core).await,
+            };
+            if rows.as_ref().is_err_and(|error| error.state() != SqlState::QUERY_CANCELED) {
+                // The node may not have been missed yet when the scan began.
+                history::check_reachable(core.shard.kv(), &self.scan.past.table, &self.scan.past.keyspace)?;
             }
+            rows
         })
     }
 }
@@ -83,6 +88,13 @@ async fn start(scan: &PastScan, parent: &Parent, core: &Core) -> Result<Query> {
     let (past, topology) = (&scan.past, core.shard.router().topology());
     let snapshot = Rc::new(history::pin(core.shard.kv(), past.time).await?);
     history::check_kept(&topology, past.time, &past.table, &past.keyspace)?;
+    history::check_reachable(core.shard.kv(), &past.table, &past.keyspace)?;
+    if let Some(warning) = past.time.warning() {
+        // A statement may scan many times as of one time.
+        let mut warnings = parent.context.take_warnings();
+        warnings.retain(|earlier| earlier.message() != warning.message());
+        warnings.into_iter().chain([warning]).for_each(|warning| parent.context.warn(warning));
+    }
     // Both the coordinator and the fragments route by the old partition map.
     let (mut catalog, mut context) = (Catalog::default(), Context::clone(&parent.fragment_context));
     catalog.put_keyspace((*past.keyspace).clone());

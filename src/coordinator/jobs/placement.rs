@@ -119,7 +119,8 @@ fn lacking_pools(catalog: &Catalog, topology: &Topology) -> Vec<Pool> {
         .collect()
 }
 
-fn unused_tablets(catalog: &Catalog, topology: &Topology) -> Vec<TabletId> {
+/// The unused tablets that no table will get partitions in either.
+fn spare_tablets(catalog: &Catalog, topology: &Topology) -> Vec<TabletId> {
     let (pools, used) = (used_pools(catalog, topology), catalog.tablets());
     topology.removable(|pool| pools.contains(&pool)).into_iter().filter(|tablet| !used.contains(tablet)).collect()
 }
@@ -176,16 +177,16 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>, unused: &mut
     if topology.spread.is_due() {
         spread::follow_cores(core, &topology).await?;
     }
-    let mut removable = |catalog: &Catalog| unused.without_history(core.shard.kv(), unused_tablets(catalog, &topology));
+    let mut removable = |catalog: &Catalog| unused.without_history(core.shard.kv(), spare_tablets(catalog, &topology));
     if removable(&core.shard.catalog()).is_empty() {
         *unused_since = None;
-        return Ok(unused_tablets(&core.shard.catalog(), &topology).is_empty());
+        return Ok(spare_tablets(&core.shard.catalog(), &topology).is_empty());
     }
     // A node that is away may have writes in these tablets. It finds them by comparing its replicas with the tablets' own.
     let is_away = |(node, member): (&NodeId, &Member)| !member.is_leaving && control.misses(*node);
     let may_have_writes = |tablet: &TabletId| topology.pool_of(*tablet).mode != Mode::Raft;
     if topology.members.iter().any(is_away)
-        && unused_tablets(&core.shard.catalog(), &topology).iter().any(may_have_writes)
+        && spare_tablets(&core.shard.catalog(), &topology).iter().any(may_have_writes)
     {
         *unused_since = None;
         return Ok(false);

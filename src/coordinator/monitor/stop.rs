@@ -1,9 +1,12 @@
-//! Whether this node may be stopped: every tablet with a replica here must stay available without it.
+//! Whether this node may be stopped: every tablet in use with a replica here must stay available without it.
 //!
 //! It uses only calls that format 2 had, so it also works during a rolling upgrade.
 
 use crate::{
-    base::ids::{NodeId, Seat, TabletId},
+    base::{
+        boxed::boxed,
+        ids::{NodeId, Seat, TabletId},
+    },
     cluster::{Mode, Place, Tablet},
     coordinator::state::{
         report::{ANSWER_MAX, ClusterReport, ask_all_cores},
@@ -49,6 +52,7 @@ struct Survey {
     ailments: BTreeMap<Seat, BTreeMap<TabletId, Ailment>>,
     /// Of the multi-leader replicas that serve reads.
     applied: BTreeMap<(TabletId, Seat), AppliedSet>,
+    unused: BTreeSet<TabletId>,
 }
 
 pub(super) async fn check(core: &Core) -> StopCheck {
@@ -57,6 +61,8 @@ pub(super) async fn check(core: &Core) -> StopCheck {
     if topology.members.len() <= 1 {
         return StopCheck { safe_to_stop: false, reasons: vec![format!("{node} is the only node")], node };
     }
+    // A node that has just started may not know all tables, and would take their tablets for unused.
+    boxed(core.shard.control().try_refresh_catalog()).await;
     let first = Survey::collect(core).await;
     let mut obstacles = first.obstacles(&first, own);
     for _ in 1..ROUNDS {
@@ -103,13 +109,15 @@ impl Survey {
                 applied.insert((TabletId(replica.tablet), seat), AppliedSet::from_runs(&replica.applied));
             }
         }
-        Survey { report, ailments: ailments.collect(), applied }
+        let unused = report.topology.unused_tablets(&core.shard.catalog().tablets());
+        Survey { report, ailments: ailments.collect(), applied, unused }
     }
 
     /// The tablets that need the node `own`, by the reason. Replicas must have what was committed at the time of `first`.
     fn obstacles(&self, first: &Survey, own: NodeId) -> BTreeMap<Obstacle, BTreeSet<TabletId>> {
         let (topology, mut all) = (&self.report.topology, BTreeMap::<Obstacle, BTreeSet<TabletId>>::new());
-        for (&id, tablet) in topology.tablets.iter().filter(|(_, it)| it.places().any(|at| at.seat.node == own)) {
+        let used = topology.tablets.iter().filter(|(id, _)| !self.unused.contains(id));
+        for (&id, tablet) in used.filter(|(_, it)| it.places().any(|at| at.seat.node == own)) {
             // A tablet that is moving needs its old replicas and its new ones.
             for places in [&topology.established(id), &tablet.wanted] {
                 let needed = match tablet.mode {

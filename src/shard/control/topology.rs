@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{PartitionId, Seat, ShardId},
         key,
@@ -153,14 +154,19 @@ impl TopologyStore {
         if let Change::Replace { name, .. } = change {
             self.check_stopped(system, name).await?;
         }
+        if let Change::Leave { .. } = change {
+            // A new leader may not know all tables yet, and would take their tablets for unused.
+            boxed(self.catalogs.refresh()).await?;
+        }
         let (env, own) = (self.router.env(), self.router.node());
         let now = u64::try_from(env.wall_micros() / 1_000_000).unwrap_or(0);
         for _ in 0..TRIES_MAX {
             let snapshot = system.transactions.begin_snapshot();
             let at = snapshot.timestamp();
             let before = self.stored(system, at).await?;
-            let Some(after) = before.changed(change, now)? else { return Ok(before) };
-            match after.check_reach(change, &self.heartbeats.silent(&before, own, env.now())) {
+            let unused = before.unused_tablets(&self.router.catalog().tablets());
+            let Some(after) = before.changed_with(change, now, &unused)? else { return Ok(before) };
+            match after.check_reach(change, &self.heartbeats.silent(&before, own, env.now()), &unused) {
                 Err(_) if self.heartbeats.expects_some(&before, own, env.now()) => {
                     env.sleep(heartbeat::INTERVAL / 4).await;
                     continue;

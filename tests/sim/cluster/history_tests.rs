@@ -2,16 +2,17 @@
 
 use super::{
     backup_tests::{Backup, export_with, restore},
-    clock_tests::pass,
-    statement_tests::shard,
+    clock_tests::{pass, run_on},
+    statement_tests::{session, shard},
     tests::{plan, with_machines_of, with_table_of},
     workload::{number, read},
     *,
 };
 use distdb::{
     base::{system_time::show, time::Timestamp},
-    cluster::{Change, Settings},
+    cluster::{Change, Settings, jobs},
     coordinator::ExportOptions,
+    node::{client::run_script, manage::check_majorities},
     txn::Broken,
 };
 use std::{cell::RefCell, collections::BTreeSet};
@@ -25,7 +26,7 @@ fn as_of(micros: i64) -> String {
     format!("AS OF SYSTEM TIME '{}'", show(micros))
 }
 
-fn small_plan(seed: u64, nodes: u32) -> Plan {
+pub(super) fn small_plan(seed: u64, nodes: u32) -> Plan {
     let restarts = if nodes == 1 { Restart::draw(&mut Random::new(seed, 11), 1) } else { Vec::new() };
     Plan { nodes, restarts, settings: Settings { tablets_per_core: 1, ..Settings::default() }, ..plan(seed) }
 }
@@ -96,6 +97,7 @@ async fn check(client: &mut Client, (micros, begun): Mark) -> Result<Option<i64>
     match answer(client, &query).await.as_deref() {
         Ok(&[8, least, most, 8]) if least == most && most <= begun => Ok(Some(most)),
         Err(why) if why.contains("was unavailable at") || why.contains("no history was recorded") => Ok(None),
+        Err(why) if why.contains("on nodes that cannot be reached") => Ok(None),
         other => Err(format!("{then}, when step {begun} had begun: {other:?}")),
     }
 }
@@ -303,4 +305,134 @@ fn dropped_tables_stay_for_the_window_and_expired_history_never_returns() {
             assert!(is_refused(count_at(&scenario, "late", mark).await));
         });
     }
+}
+
+/// The rows of `late` at a time, and the statement's warnings. It reads the table twice.
+async fn count_with_warnings(machine: &Machine, micros: i64) -> (i64, Vec<String>) {
+    let (mut reader, then) = (session(machine), as_of(micros));
+    let query = format!("SELECT count(*) FROM late a {then} FULL JOIN late b {then} USING (k)");
+    let (rows, _) = run_script(&mut reader, &query).await.unwrap();
+    (number(&rows[0], 0), reader.take_notices().iter().map(|notice| notice.error.message().to_owned()).collect())
+}
+
+#[test]
+fn reads_around_a_jump_of_the_clock_are_exact_or_warn() {
+    with_table_of(small_plan(1, 1), |scenario| async move {
+        let (machine, mut marks) = (&scenario.machines.all[0], Vec::new());
+        set_retention(&scenario, 600).await;
+        for key in 1..=40 {
+            shift_clock(machine, if (3..7).contains(&key) { 20 } else { 0 });
+            marks.push(insert_and_mark(&scenario, key, 0).await);
+        }
+        let repeated = marks[2] - 1_500_000..marks[5] + 1_000_000;
+        for (key, mark) in (1..).zip(&marks) {
+            match count_with_warnings(machine, *mark).await {
+                (rows, warnings) if warnings.is_empty() => assert_eq!(rows, key),
+                (rows, warnings) => assert!(rows <= key && repeated.contains(mark), "{key}: {rows}, {warnings:?}"),
+            }
+        }
+        let (rows, warnings) = count_with_warnings(machine, marks[1] + 2_000_000).await;
+        assert!(rows == 2 && warnings.len() == 1 && warnings[0].contains("no history"), "{rows}, {warnings:?}");
+    });
+}
+
+#[test]
+fn a_read_warns_if_the_clocks_were_apart_at_its_time() {
+    with_table_of(small_plan(1, 3), |scenario| async move {
+        let (all, mut marks) = (&scenario.machines.all, Vec::new());
+        all.iter().for_each(|machine| shift_clock(machine, 0));
+        set_retention(&scenario, 600).await;
+        // The shift of the third clock, and the node that the time is taken from.
+        for (key, (shift, source)) in (1..).zip([(0, 0), (5, 0), (0, 0), (-3, 2), (0, 2)]) {
+            shift_clock(&all[2], shift);
+            pass(&scenario.env, 7).await;
+            marks.push((key, shift, insert_and_mark(&scenario, key, source).await));
+        }
+        for (key, shift, mark) in marks {
+            let (rows, warnings) = count_with_warnings(&all[1], mark).await;
+            assert_eq!((rows, warnings.len()), if shift == 0 { (key, 0) } else { (key - 1, 1) }, "{warnings:?}");
+            assert!(warnings.iter().all(|it| it.contains("seconds apart")), "{warnings:?}");
+        }
+    });
+}
+
+/// Leaves tablets with one and with four replicas that no table uses. Returns a time at which `one` and `four` had 50 rows in them.
+async fn leave_unused_tablets(scenario: &Scenario) -> i64 {
+    let first = &scenario.machines.all[0];
+    set_retention(scenario, DAY as u64).await;
+    let tables = [
+        "CREATE TABLE one (k INT PRIMARY KEY) WITH (rf = 1)",
+        "CREATE TABLE four (k INT PRIMARY KEY) WITH (rf = 4)",
+        "CREATE TABLE multi (k INT PRIMARY KEY) WITH (rf = 4, replication = 'multi')",
+        "CREATE TABLE led (k INT PRIMARY KEY) WITH (rf = 4, replication = 'leader')",
+        "INSERT INTO one SELECT generate_series(1, 50); INSERT INTO four TABLE one",
+    ];
+    run_on(first, &tables).await;
+    let mark = insert_and_mark(scenario, 1, 0).await;
+    assert!(!is_safe_to_stop(&scenario.machines.all[3]).await);
+    let refused = shard(first).control().change_topology(Change::Leave { name: "n4".into() }).await.unwrap_err();
+    assert!(refused.message().contains("for 4 replicas"), "{refused:?}");
+    run_on(first, &["ALTER TABLE one SET (rf = 3)", "DROP TABLE four, multi, led"]).await;
+    assert!(is_safe_to_stop(&scenario.machines.all[3]).await);
+    mark
+}
+
+async fn is_safe_to_stop(machine: &Machine) -> bool {
+    machine.door(0).expect("it serves").coordinator.monitor().safe_to_stop().await.safe_to_stop
+}
+
+async fn remove_last_node(scenario: &Scenario) {
+    let (first, until) = (shard(&scenario.machines.all[0]), scenario.env.now() + HEALED_MAX);
+    first.control().change_topology(Change::Leave { name: "n4".into() }).await.unwrap();
+    while first.control().topology().member("n4").is_some() {
+        assert!(scenario.env.now() < until, "{:#?}", jobs(&first.control().topology()));
+        pass(&scenario.env, 1).await;
+    }
+}
+
+#[test]
+fn a_node_leaves_in_spite_of_history_which_stays_readable() {
+    with_table_of(small_plan(1, 4), |scenario| async move {
+        let mark = leave_unused_tablets(&scenario).await;
+        remove_last_node(&scenario).await;
+        scenario.machines.stop(&scenario.machines.all[3], true);
+        assert_eq!([count_at(&scenario, "one", mark).await, count_at(&scenario, "four", mark).await], [Ok(50), Ok(50)]);
+    });
+}
+
+#[test]
+fn history_on_a_dead_node_holds_up_neither_readiness_nor_jobs() {
+    with_table_of(small_plan(1, 4), |scenario| async move {
+        let (mark, all) = (leave_unused_tablets(&scenario).await, &scenario.machines.all);
+        let soon = Change::Set { name: "replace_after".into(), value: Some(10) };
+        shard(&all[0]).control().change_topology(soon).await.unwrap();
+        scenario.machines.stop(&all[3], true);
+        let refusal = count_at(&scenario, "one", mark).await.unwrap_err();
+        assert!(refusal.contains("72000") && refusal.contains("reached: n4"), "{refusal}");
+        pass(&scenario.env, 30).await;
+        for survivor in all[..3].iter().map(shard) {
+            assert_eq!(check_majorities(&survivor, &[survivor.status()]).await, Ok(()));
+            assert_eq!(jobs(&survivor.control().topology()), []);
+        }
+        let recent = insert_and_mark(&scenario, 2, 0).await;
+        assert_eq!(count_with_warnings(&all[0], recent).await, (2, Vec::new()));
+        remove_last_node(&scenario).await;
+        assert!(count_at(&scenario, "one", mark).await.is_err_and(|why| why.contains("was removed")));
+        assert_eq!(count_at(&scenario, "four", mark).await, Ok(50));
+    });
+}
+
+#[test]
+fn a_table_on_a_dead_node_holds_up_both_and_the_job_names_the_node() {
+    with_table_of(small_plan(1, 4), |Scenario { env, machines, .. }| async move {
+        let first = shard(&machines.all[0]);
+        run_on(&machines.all[0], &["CREATE TABLE one (k INT PRIMARY KEY) WITH (rf = 1)"]).await;
+        machines.stop(&machines.all[3], true);
+        pass(&env, 15).await;
+        assert!(check_majorities(&first, &[first.status()]).await.is_err());
+        first.control().change_topology(Change::Leave { name: "n4".into() }).await.unwrap();
+        pass(&env, 5).await;
+        let state = run_on(&machines.all[0], &["SELECT state FROM system.jobs WHERE id LIKE 'node-%'"]).await;
+        assert!(state.contains("needs node n4, which does not answer"), "{state}");
+    });
 }

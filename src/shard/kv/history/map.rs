@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! SYSTEM_STORAGE · TIME_MAP                  Window
-//! SYSTEM_STORAGE · TIME_MAP · number u64     Sample
+//! SYSTEM_STORAGE · TIME_MAP · number u64     Sample, and then its skew unless that is 0
 //! ```
 //!
 //! Samples have consecutive numbers. Their wall times ascend within a *run*; a clock that is set back begins a new run.
@@ -14,12 +14,12 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::SYSTEM_STORAGE,
+    catalog::{SYSTEM_STORAGE, past::Imprecision},
     cluster::Topology,
     error::{Error, Result},
     kv::Transaction,
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 const TIME_MAP: IndexId = IndexId(25);
 /// The times of older runs can no longer be found.
@@ -28,8 +28,11 @@ const RUNS_MAX: usize = 32;
 const STEP_BACK_MICROS: i64 = 1_000_000;
 /// A sample stands for this long beyond its interval, which covers an election.
 const GAP_MICROS_MAX: i64 = 10_000_000;
+/// A sample may be this late, and the nodes' clocks this far apart, before readers are warned.
+const DELAY_MILLIS_MAX: u64 = 250;
+const SKEW_MILLIS_MAX: u32 = 100;
 
-/// A snapshot that has no commit which began after `wall_micros`. It is stored as an array: new fields go last.
+/// A snapshot that has no commit which began after `wall_micros`. It is stored as an array, whose length older releases check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Sample {
     pub number: u64,
@@ -41,6 +44,9 @@ pub(super) struct Sample {
     pub interval_millis: u32,
     /// See [`PastCatalog::unsealed`](crate::catalog::past::PastCatalog::unsealed).
     pub unsealed: Vec<TabletId>,
+    /// How far apart the nodes' clocks were. It follows the array in the sample's row, where release 0.3 ignores it.
+    #[serde(skip)]
+    pub skew_millis: u32,
 }
 
 /// The samples that can be read. It is stored as an array too.
@@ -68,7 +74,33 @@ impl Sample {
     }
 
     async fn read(reader: &mut Transaction, number: u64) -> Result<Sample> {
-        read_row(reader, Sample::key(number)).await?.ok_or_else(|| Error::corrupt("the time map lacks a sample"))
+        let row = reader.get(Sample::key(number)).await?;
+        Sample::decode(&row.ok_or_else(|| Error::corrupt("the time map lacks a sample"))?)
+    }
+
+    fn decode(mut row: &[u8]) -> Result<Sample> {
+        let sample: Sample = rmp_serde::from_read(&mut row).map_err(undecodable)?;
+        let skew_millis = if row.is_empty() { 0 } else { msgpack::decode(row).map_err(undecodable)? };
+        Ok(Sample { skew_millis, ..sample })
+    }
+
+    /// The write of its row.
+    pub fn put(&self) -> Result<Write> {
+        let skew = if self.skew_millis == 0 { Vec::new() } else { encode(&self.skew_millis)? };
+        Ok(Write { key: Sample::key(self.number), kind: WriteKind::Put([encode(self)?, skew].concat()) })
+    }
+
+    fn millis_before(&self, micros: i64) -> u64 {
+        micros.saturating_sub(self.wall_micros).unsigned_abs() / 1000
+    }
+
+    /// Why it is a poor match for a later time.
+    fn imprecision(&self, micros: i64) -> Option<Imprecision> {
+        let (age, skew) = (self.millis_before(micros), self.skew_millis);
+        if age > (u64::from(self.interval_millis) + DELAY_MILLIS_MAX).max(skew.into()) {
+            return Some(Imprecision::Gap { millis: u32::try_from(age).unwrap_or(u32::MAX) });
+        }
+        (skew > SKEW_MILLIS_MAX).then_some(Imprecision::Skew { millis: skew })
     }
 }
 
@@ -78,7 +110,12 @@ impl Window {
     }
 
     pub async fn read(reader: &mut Transaction) -> Result<Option<Window>> {
-        read_row(reader, Window::key()).await
+        reader.get(Window::key()).await?.map(|row| msgpack::decode(&row)).transpose().map_err(undecodable)
+    }
+
+    /// The write of its row.
+    pub fn put(&self) -> Result<Write> {
+        Ok(Write { key: Window::key(), kind: WriteKind::Put(encode(self)?) })
     }
 
     /// Whether the versions of its samples have been kept without a break.
@@ -106,21 +143,35 @@ impl Window {
     }
 
     /// The last sample up to a time. If the clock has shown that time twice, the first time counts.
-    pub async fn find(&self, reader: &mut Transaction, micros: i64) -> Result<Option<Sample>> {
+    pub async fn find(&self, reader: &mut Transaction, micros: i64) -> Result<Option<(Sample, Option<Imprecision>)>> {
         let is_before = |sample: &Sample| sample.wall_micros <= micros;
-        let (mut start, mut nearest) = (self.oldest.number, None::<Sample>);
+        let (mut start, mut shown, mut nearest) = (self.oldest.number, None::<Sample>, None::<Sample>);
         for end in self.runs.iter().copied().chain([self.newest.number + 1]) {
             let first = Sample::read(reader, std::mem::replace(&mut start, end)).await?;
             if !is_before(&first) {
                 continue;
             }
             let found = last_where(reader, first, end, is_before).await?;
-            if found.is_near(micros) {
-                return Ok(Some(found));
+            if !self.may_have_shown(reader, &found, micros).await? {
+                nearest = nearest.filter(|it| it.wall_micros >= found.wall_micros).or(Some(found));
+            } else if let Some(earlier) = shown.replace(found) {
+                let imprecision = earlier.imprecision(micros).unwrap_or(Imprecision::Repeated);
+                return Ok(Some((earlier, Some(imprecision))));
             }
-            nearest = nearest.filter(|it| it.wall_micros >= found.wall_micros).or(Some(found));
         }
-        Ok(nearest)
+        let Some(sample) = shown.or(nearest) else { return Ok(None) };
+        let imprecision = sample.imprecision(micros);
+        Ok(Some((sample, imprecision)))
+    }
+
+    /// Whether the clock may have reached a time between a sample and the next one, and has not jumped before.
+    async fn may_have_shown(&self, reader: &mut Transaction, sample: &Sample, micros: i64) -> Result<bool> {
+        let until_next = match sample.number == self.newest.number {
+            true => u64::from(sample.interval_millis),
+            false => Sample::read(reader, sample.number + 1).await?.uptime_millis.saturating_sub(sample.uptime_millis),
+        };
+        // The uptime stands still while the leader changes.
+        Ok(sample.is_near(micros) && (until_next == 0 || sample.millis_before(micros) <= until_next + DELAY_MILLIS_MAX))
     }
 }
 
@@ -142,13 +193,25 @@ async fn last_where(
     Ok(found)
 }
 
-async fn read_row<T: DeserializeOwned>(reader: &mut Transaction, key: Vec<u8>) -> Result<Option<T>> {
-    let row = reader.get(key).await?.map(|row| msgpack::decode(&row)).transpose();
-    row.map_err(|cause| Error::corrupt("the time map cannot be decoded").with_cause(cause))
+fn undecodable(cause: rmp_serde::decode::Error) -> Error {
+    Error::corrupt("the time map cannot be decoded").with_cause(cause)
 }
 
-pub(super) fn put(key: Vec<u8>, row: &impl Serialize) -> Result<Write> {
-    let row =
-        rmp_serde::to_vec(row).map_err(|cause| Error::internal("the time map cannot be encoded").with_cause(cause))?;
-    Ok(Write { key, kind: WriteKind::Put(row) })
+fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
+    rmp_serde::to_vec(value).map_err(|cause| Error::internal("the time map cannot be encoded").with_cause(cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_skew_follows_the_array_that_older_releases_read() {
+        let (old, new) = (b"\x96\x01\x02\x03\x04\x05\x90", b"\x96\x01\x02\x03\x04\x05\x90\xcd\x4e\x20");
+        for (row, skew) in [(&old[..], 0), (&new[..], 20_000)] {
+            let sample = Sample::decode(row).unwrap();
+            assert_eq!((sample.skew_millis, sample.put().unwrap().value()), (skew, Some(row)));
+            assert_eq!(msgpack::decode::<Sample>(row).unwrap().interval_millis, 5);
+        }
+    }
 }

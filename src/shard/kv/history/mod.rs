@@ -14,15 +14,19 @@ use crate::{
     base::{ids::TabletId, key, sqlstate::SqlState, system_time::show, time::Timestamp},
     catalog::{
         self, Keyspace, SYSTEM_PREFIX, Table,
-        past::{PastCatalog, PastTime},
+        past::{Imprecision, PastCatalog, PastTime},
     },
-    cluster::{Mode, Topology},
+    cluster::{Mode, Place, Topology},
     error::{Error, Result},
     rpc::calls,
     txn::{Broken, ReadView, Snapshot},
 };
 use map::{Sample, Window};
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// How long a read of the last moments waits for the next sample, and how often it looks.
 const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -30,8 +34,8 @@ const SAMPLE_POLL: Duration = Duration::from_millis(50);
 
 /// The catalog at a time in microseconds since the Unix epoch, with an open snapshot. Fails with 72000 outside the window.
 pub async fn open(kv: &Kv, micros: i64) -> Result<(PastCatalog, Snapshot)> {
-    let Sample { snapshot, unsealed, .. } = with_retries(kv, async || find(kv, micros).await).await?;
-    let time = PastTime { micros, snapshot };
+    let (Sample { snapshot, unsealed, .. }, imprecision) = with_retries(kv, async || find(kv, micros).await).await?;
+    let time = PastTime { micros, snapshot, imprecision };
     let pinned = pin(kv, time).await?;
     let catalog = catalog::from_rows(with_retries(kv, async || catalog_rows(kv, snapshot).await).await?)?;
     Ok((PastCatalog { time, catalog, unsealed }, pinned))
@@ -64,6 +68,24 @@ pub fn check_kept(topology: &Topology, time: PastTime, table: &Table, keyspace: 
     Ok(())
 }
 
+/// Fails with 72000 if a past table had rows in an unused tablet that is unavailable. The cluster counts as healthy without that
+/// tablet, so the client must not be told to try again.
+pub fn check_reachable(kv: &Kv, table: &Table, keyspace: &Keyspace) -> Result<()> {
+    let (topology, answers) = (kv.router().topology(), |place: &Place| !kv.control().misses(place.seat.node));
+    let is_down = |id: &TabletId| topology.tablets.get(id).is_some_and(|tablet| !tablet.is_available(answers));
+    let unused = LazyCell::new(|| topology.unused_tablets(&kv.router().catalog().tablets()));
+    let away = keyspace.tablets().map(|(id, _)| id).filter(|id| is_down(id) && unused.contains(id));
+    let missed = away.flat_map(|id| topology.places(id)).filter(|place| !answers(place));
+    let names: BTreeSet<String> = missed.map(|place| topology.name_of(place.seat.node)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let (name, nodes) = (&table.name, Vec::from_iter(names).join(", "));
+    let message = format!("the history of table \"{name}\" is on nodes that cannot be reached: {nodes}");
+    Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, message)
+        .with_hint("Start these nodes, choose a later time, or restore the table from a backup."))
+}
+
 /// The rows of the catalog at a snapshot, which the caller keeps open.
 pub async fn catalog_rows(kv: &Kv, snapshot: Timestamp) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let (system, view) = (catalog::system_tablet(&kv.router().catalog()), ReadView::at(snapshot));
@@ -92,7 +114,7 @@ async fn current_window(kv: &Kv) -> Result<(Transaction, Option<Window>)> {
     Ok((reader, window))
 }
 
-async fn find(kv: &Kv, micros: i64) -> Result<Sample> {
+async fn find(kv: &Kv, micros: i64) -> Result<(Sample, Option<Imprecision>)> {
     let env = kv.router().env();
     let (until, ahead) = (env.now() + SAMPLE_WAIT_MAX, micros.saturating_sub(env.wall_micros()));
     // Once a later sample is stored, the answer for this time no longer changes.
@@ -107,7 +129,8 @@ async fn find(kv: &Kv, micros: i64) -> Result<Sample> {
         }
         env.sleep(SAMPLE_POLL).await;
     };
-    let sample = window.find(&mut reader, micros).await?.ok_or_else(|| too_old(kv, micros, Some(&window)))?;
+    let (sample, imprecision) =
+        window.find(&mut reader, micros).await?.ok_or_else(|| too_old(kv, micros, Some(&window)))?;
     let is_open_ended = sample.number == window.newest.number || !sample.is_near(micros);
     if is_open_ended && micros > env.wall_micros().max(window.newest.wall_micros) {
         let (oldest, newest) = (show(window.oldest.wall_micros), show(window.newest.wall_micros));
@@ -122,7 +145,7 @@ async fn find(kv: &Kv, micros: i64) -> Result<Sample> {
             .with_detail("The system partition was unavailable, or the clock has skipped that time.")
             .with_hint(format!("The nearest earlier time available is {earlier}.")));
     }
-    Ok(sample)
+    Ok((sample, imprecision))
 }
 
 fn too_old(kv: &Kv, micros: i64, window: Option<&Window>) -> Error {
@@ -140,13 +163,19 @@ fn too_old(kv: &Kv, micros: i64, window: Option<&Window>) -> Error {
 pub struct UnusedTablets(BTreeMap<TabletId, Timestamp>);
 
 impl UnusedTablets {
-    /// Takes all tablets that are unused now, and returns those that hold no history.
+    /// Takes all tablets that are unused now, and returns those that hold no history, or whose majority is on dead nodes that an
+    /// operator has removed. These cannot move, and would hold up that removal for the whole window.
     pub fn without_history(&mut self, kv: &Kv, mut unused: Vec<TabletId>) -> Vec<TabletId> {
         let (clock, topology) = (kv.router().tablets().clock(), kv.router().topology());
+        let may_return = |place: &Place| {
+            let node = place.seat.node;
+            !kv.control().misses(node) || topology.members.get(&node).is_some_and(|member| !member.is_leaving)
+        };
         self.0.retain(|tablet, _| unused.contains(tablet));
         unused.retain(|tablet| {
             let since = *self.0.entry(*tablet).or_insert_with(|| clock.now());
-            since < clock.shared().history().get() || topology.pool_of(*tablet).mode != Mode::Raft
+            since < clock.shared().history().get()
+                || topology.tablets.get(tablet).is_some_and(|it| it.mode != Mode::Raft || !it.is_available(may_return))
         });
         unused
     }

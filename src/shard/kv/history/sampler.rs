@@ -2,7 +2,7 @@
 
 use super::{
     current_window,
-    map::{Sample, Window, put},
+    map::{Sample, Window},
 };
 use crate::{
     base::{
@@ -75,7 +75,7 @@ impl Sampler {
         }
         let mut writer = Transaction::begin_current(&self.kv).await?;
         let snapshot = writer.view().snapshot;
-        let (wall_micros, unsealed) = seal(&self.kv, snapshot).await;
+        let Seal { wall_micros, skew_millis, unsealed } = seal(&self.kv, snapshot).await;
         let stored = Window::read(&mut writer).await?;
         if stored.as_ref().is_some_and(|window| window.generation > generation) {
             return Ok(());
@@ -84,7 +84,7 @@ impl Sampler {
         let elapsed = self.last.filter(|(last, _)| last + 1 == number).map(|(_, at)| now.saturating_sub(at));
         let uptime_millis = uptime + elapsed.unwrap_or_default().as_millis() as u64;
         let interval_millis = interval.as_millis() as u32;
-        let sample = Sample { number, wall_micros, snapshot, uptime_millis, interval_millis, unsealed };
+        let sample = Sample { number, wall_micros, snapshot, uptime_millis, interval_millis, unsealed, skew_millis };
         let local_tablets = topology.local_tablets().len();
         let mut window = match stored {
             Some(mut window) if window.is_valid(topology) => {
@@ -100,36 +100,56 @@ impl Sampler {
             }
         };
         let mut writes = delete_before(window.oldest.number, &mut window);
-        writes.extend([put(Sample::key(number), &window.newest)?, put(Window::key(), &window)?]);
+        writes.extend([window.newest.put()?, window.put()?]);
         commit(writer, writes).await?;
         self.last = Some((number, now));
         Ok(())
     }
 }
 
-/// Keeps later commits out of a snapshot: a leader whose clock is behind could otherwise commit below it. Returns a wall time by
-/// which that was done, and the tablets that could not be reached.
-async fn seal(kv: &Kv, snapshot: Timestamp) -> (i64, Vec<TabletId>) {
+/// The result of sealing a snapshot.
+struct Seal {
+    /// A time by which it was done.
+    wall_micros: i64,
+    /// How far apart the nodes' clocks were at least.
+    skew_millis: u32,
+    /// The tablets that could not be reached.
+    unsealed: Vec<TabletId>,
+}
+
+/// Keeps later commits out of a snapshot: a leader whose clock is behind could otherwise commit below it.
+async fn seal(kv: &Kv, snapshot: Timestamp) -> Seal {
     let (router, env) = (kv.router(), kv.router().env());
     if router.tablets().own().is_broken(Broken::UnsealedHistory) {
-        return (env.wall_micros(), Vec::new());
+        return Seal { wall_micros: env.wall_micros(), skew_millis: 0, unsealed: Vec::new() };
     }
     let began = env.now();
     let mut clocks = kv.control().seal_and_read_clocks().await;
     clocks.push((router.node(), env.wall_micros()));
+    let times = || clocks.iter().map(|(_, micros)| *micros);
+    let spread = Duration::from_micros(times().max().unwrap_or(0).abs_diff(times().min().unwrap_or(0)));
+    // The clocks were not read at the same moment.
+    let skew = spread.saturating_sub(env.now().saturating_sub(began));
     let topology = router.topology();
     let has_answered = |node: NodeId| clocks.iter().any(|(it, _)| *it == node);
     let doubtful = (topology.tablets.iter())
         .filter(|(_, it)| it.mode == Mode::Raft && !it.places().all(|place| has_answered(place.seat.node)));
+    // An unused tablet may lack its majority for the whole window, and waiting for it would delay every sample.
+    let unused = topology.unused_tablets(&router.catalog().tablets());
+    let (away, doubtful): (Vec<_>, Vec<_>) =
+        doubtful.partition(|(id, it)| unused.contains(*id) && !it.is_available(|place| has_answered(place.seat.node)));
     // Any read advances the leader's clock to its snapshot.
     let read = |tablet: TabletId| async move {
         let call = router.call(tablet, calls::Get { view: ReadView::at(snapshot), key: Window::key() });
         env.timeout(WAIT_MAX, call).await.is_none_or(|reply| reply.is_err()).then_some(tablet)
     };
-    let unsealed = join_all(doubtful.map(|(tablet, _)| Box::pin(read(*tablet))).collect()).await;
-    let latest = latest_clock(clocks.iter().map(|(_, micros)| *micros).collect());
+    let unsealed = join_all(doubtful.into_iter().map(|(tablet, _)| Box::pin(read(*tablet))).collect()).await;
     let elapsed = env.now().saturating_sub(began).as_micros() as i64;
-    (latest.saturating_add(elapsed + 1), unsealed.into_iter().flatten().collect())
+    Seal {
+        wall_micros: latest_clock(times().collect()).saturating_add(elapsed + 1),
+        skew_millis: u32::try_from(skew.as_millis()).unwrap_or(u32::MAX),
+        unsealed: unsealed.into_iter().flatten().chain(away.into_iter().map(|(id, _)| *id)).collect(),
+    }
 }
 
 /// The clock that is furthest ahead, since a user may take the time from any node. One that is far from the median is wrong.
@@ -144,7 +164,7 @@ fn latest_clock(mut clocks: Vec<i64>) -> i64 {
 pub async fn discard(kv: &Kv) -> Result<()> {
     let mut writer = Transaction::begin_current(kv).await?;
     let Some(window) = Window::read(&mut writer).await? else { return Ok(()) };
-    commit(writer, vec![put(Window::key(), &Window { generation: DISCARDED, ..window })?]).await
+    commit(writer, vec![Window { generation: DISCARDED, ..window }.put()?]).await
 }
 
 /// Deletes a part of the map after history was turned off. Returns whether more may be left.
@@ -156,7 +176,7 @@ async fn clear(kv: &Kv, topology: &Topology) -> Result<bool> {
     let mut writes = delete_before(window.newest.number + 1, &mut window);
     writes.push(match window.first_stored > window.newest.number {
         true => Write { key: Window::key(), kind: WriteKind::Delete },
-        false => put(Window::key(), &window)?,
+        false => window.put()?,
     });
     commit(writer, writes).await.map(|()| true)
 }
