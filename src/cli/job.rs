@@ -17,8 +17,9 @@ Examples:
   distdb job cancel replica-65540-1       the replica stays where it was
   distdb job cancel node-4                the node stays in the cluster
 
-A cancellation pauses automatic balancing for ten minutes, so that the cluster does not start the same job again.
-Repairs and removals of nodes go on. To slow jobs down instead: distdb setting set max-transfer-rate 8MiB";
+Cancelling any job but a change of replication pauses automatic balancing for ten minutes, so that the cluster
+does not start the same job again. Repairs and removals of nodes go on.
+To slow jobs down instead: distdb setting set max-transfer-rate 8MiB";
 
 /// The arguments of `job`.
 #[derive(Args)]
@@ -60,7 +61,10 @@ impl Job {
                 }
                 let cancelled = jobs(&door.command("/cluster/actions/cancel_job", &[("id", &id)])?);
                 let cancelled = table::printable(cancelled.trim_end());
-                show(&format!("{cancelled}\nAutomatic balancing is paused for ten minutes.\n"));
+                show(&format!("{cancelled}\n"));
+                if !id.starts_with("table-") {
+                    show("Automatic balancing is paused for ten minutes.\n");
+                }
             }
         }
         Ok(())

@@ -68,7 +68,7 @@ fn a_replica_stays(node: &Node) {
     let to = format!("{}{}", &from[..from.len() - 1], if from.ends_with('0') { 1 } else { 0 });
     distdb(node, &["partition", "move", &tablet.to_string(), "--from", from, "--to", &to]).unwrap();
     let (id, _) = await_job(node, "replica", has_estimates);
-    distdb(node, &["job", "cancel", &id]).unwrap();
+    assert!(distdb(node, &["job", "cancel", &id]).unwrap().contains("balancing is paused"));
     await_no_jobs(node);
     assert_eq!(seats(), before);
 }

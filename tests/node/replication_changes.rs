@@ -107,7 +107,8 @@ fn a_job_can_be_cancelled_and_survives_a_crash() {
 
     let waiting = start(node.connect());
     eventually("the job has copied rows", || rows(&mut client, &copied).len() == 1);
-    done(&["job", "cancel", &rows(&mut client, JOBS)[0], "--http-port", &node.http_port.to_string()]);
+    let said = done(&["job", "cancel", &rows(&mut client, JOBS)[0], "--http-port", &node.http_port.to_string()]);
+    assert!(said.contains("cancelled") && !said.contains("paused"), "{said}");
     assert_eq!(waiting.join().unwrap().unwrap_err().code().unwrap().code(), "57014");
     assert_eq!(rows(&mut client, OPTIONS), ["raft|1"]);
 

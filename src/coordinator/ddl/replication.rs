@@ -2,7 +2,11 @@
 
 use super::{concurrent, keyspace, quorums};
 use crate::{
-    base::{features::Feature, ids::TableId, sqlstate::SqlState},
+    base::{
+        features::Feature,
+        ids::{KeyspaceId, TableId},
+        sqlstate::SqlState,
+    },
     catalog::{
         Catalog, Keyspace, MultiOptions, Partitioner, Partitioning, Placement, Replication, ReplicationMode,
         SQL_PARTITIONS_PER_SHARD, Table, replacement,
@@ -58,6 +62,7 @@ pub async fn start(
     let partitioning = partitioning(&core.shard.control().topology(), old, replication.mode);
     changed.keyspace = keyspace::for_table(execution, &changed, &Placement { partitioning, replication }).await?;
     let catalog = execution.connection.catalog_mut()?;
+    keep_automatic_bounds(catalog, old, changed.keyspace);
     // Only a refused one can be left, which has no keyspace of its own.
     replacement::discard(catalog, table.id);
     let id = TableId(catalog.next_oid());
@@ -93,6 +98,18 @@ fn partitioning(topology: &Topology, old: &Keyspace, mode: ReplicationMode) -> P
             Partitioning::Hash { partitions }
         }
     }
+}
+
+/// Marks the bounds of a range table's new keyspace that came from splits by size or load, so that they can be merged away again.
+fn keep_automatic_bounds(catalog: &mut Catalog, old: &Keyspace, new: KeyspaceId) {
+    let Some(new) = catalog.keyspace(new).filter(|new| new.partitioner().is_ordered()) else { return };
+    let marked = new.edited(|partitions| {
+        for partition in partitions {
+            let before = &old.partitions()[old.pid_at(&partition.start)];
+            (partition.is_automatic, partition.is_split_by_load) = (before.is_automatic, before.is_split_by_load);
+        }
+    });
+    catalog.put_keyspace(marked);
 }
 
 /// Commits the statement's transaction, and waits for the end of the table's job.

@@ -27,7 +27,7 @@ export const rebalanceAction = (table?: TableName): Action => ({
 
 export const cancelJobAction = ({ id, job, state }: RunningJob): Action => ({
   title: `Cancel job ${id}?`,
-  description: `${job}: ${state}. Unfinished copies are discarded, and automatic balancing pauses for ten minutes.`,
+  description: `${job}: ${state}. Unfinished copies are discarded${id.startsWith("table-") ? "" : ", and automatic balancing pauses for ten minutes"}.`,
   verb: "Cancel job",
   danger: true,
   admin: true,
