@@ -11,7 +11,7 @@ use super::{CATALOG_LOCK_TIMEOUT, catalog_transaction::CatalogTransaction, table
 use crate::{
     base::{
         features::Feature,
-        ids::{IndexId, Seat, TabletId},
+        ids::{IndexId, KeyspaceId, Seat, TabletId},
         join::join_all,
         key,
         position::Intervals,
@@ -41,20 +41,22 @@ const SWEEP_POLL: Duration = Duration::from_millis(50);
 /// The replicas of one of the two tablets.
 struct Replicas {
     tablet: TabletId,
+    keyspace: KeyspaceId,
     seats: Vec<Seat>,
     newest: u32,
 }
 
 impl Replicas {
-    fn of(topology: &Topology, tablet: TabletId) -> Replicas {
+    fn of(topology: &Topology, tablet: TabletId, keyspace: KeyspaceId) -> Replicas {
         let places = topology.established(tablet);
         let newest = places.last().map_or(0, |newest| newest.incarnation);
-        Replicas { tablet, seats: places.iter().map(|place| place.seat).collect(), newest }
+        Replicas { tablet, keyspace, seats: places.iter().map(|place| place.seat).collect(), newest }
     }
 
-    /// Has some of them pull all that the others have.
+    /// Has some of them pull all that the others have of the keyspace.
     async fn catch_up(&self, router: &Router, seats: &[Seat]) -> Result<()> {
-        let freshness = Freshness { others: self.seats.len().saturating_sub(1) as u32, operations: Vec::new() };
+        let others = self.seats.len().saturating_sub(1) as u32;
+        let freshness = Freshness { others, keyspace: self.keyspace.0, ..Freshness::default() };
         let call =
             |seat: &Seat| router.call_replica(*seat, self.tablet, calls::CatchUp { request: Proto(freshness.clone()) });
         join_all(seats.iter().map(call).map(Box::pin).collect()).await.into_iter().try_for_each(|reply| reply.map(drop))
@@ -84,7 +86,7 @@ impl<'a> MultiMigration<'a> {
         meter: &'a Meter,
     ) -> MultiMigration<'a> {
         let topology = core.shard.control().topology();
-        let [source, target] = tablets.map(|tablet| Replicas::of(&topology, tablet));
+        let [source, target] = tablets.map(|tablet| Replicas::of(&topology, tablet, span.keyspace));
         let (token, catalog) = (core.shard.sequencer().next().0, core.shard.catalog().version());
         MultiMigration { core, span, source, target, transactions, meter, token, catalog }
     }

@@ -1,6 +1,6 @@
 //! The running jobs of the topology and of the catalog, as operators see them.
 
-use super::{job_progress::Progress, report::ClusterReport, shared::Core};
+use super::{job_obstacles::Obstacles, job_progress::Progress, report::ClusterReport, shared::Core};
 use crate::{
     base::ids::{KeyspaceId, TabletId},
     catalog::{Catalog, Keyspace, Partitioner, repartition, replacement},
@@ -69,12 +69,13 @@ pub async fn statuses(core: &Core, only: Option<KeyspaceId>) -> Vec<JobStatus> {
         return Vec::new();
     }
     let report = ClusterReport::collect(core).await;
+    let obstacles = Obstacles::collect(core, &report).await;
     let status = |(id, Job { job, state }): (JobId, Job)| {
         let progress = Progress::of(id, &catalog, &report);
         JobStatus {
             id: id.to_string(),
             job,
-            state,
+            state: obstacles.of_job(id).map(|obstacle| format!("{state}; waiting: {obstacle}")).unwrap_or(state),
             bytes_done: progress.bytes_done,
             bytes_left: progress.bytes_left,
             seconds_left: progress.seconds_left(),

@@ -15,6 +15,7 @@ pub(crate) mod drawn;
 pub(crate) mod granted;
 pub mod identity;
 pub mod job_list;
+mod job_obstacles;
 mod job_progress;
 mod lease;
 pub(crate) mod lifecycle;

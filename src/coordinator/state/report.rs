@@ -83,7 +83,7 @@ pub struct ClusterReport {
     pub replicas: BTreeMap<(TabletId, Seat), ReplicaReport>,
     /// By the id of their job.
     pub transfers: BTreeMap<String, Vec<TransferReport>>,
-    answered: BTreeSet<Seat>,
+    pub answered: BTreeSet<Seat>,
     /// By table and by the lower bound that the partition had on the reporting core.
     ops: BTreeMap<(TableId, Vec<u8>), u64>,
 }

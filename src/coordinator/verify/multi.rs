@@ -86,7 +86,7 @@ impl Records<'_> {
             }
         }
         let operations = seen.iter().map(|&(node, sequence)| OperationId { node, sequence }).collect();
-        let freshness = Freshness { others: 0, operations };
+        let freshness = Freshness { operations, ..Freshness::default() };
         for (seat, _) in &earlier {
             let records = match self.read(*seat, Some(freshness.clone()), &mut seen).await {
                 Ok(records) => records,

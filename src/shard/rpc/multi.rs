@@ -112,7 +112,7 @@ impl Router {
                     tracing::debug!(%tablet, %error, "a replica was not repaired");
                 }
             }
-            let request = Proto(Freshness { others: reachable.len() as u32 - 1, operations: Vec::new() });
+            let request = Proto(Freshness { others: reachable.len() as u32 - 1, ..Freshness::default() });
             let _ = self.call_replica(seat, tablet, calls::CatchUp { request }).await;
         }
         for seat in seats {

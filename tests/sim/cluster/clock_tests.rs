@@ -188,7 +188,7 @@ fn a_node_whose_clock_is_far_off_stamps_nothing_and_recovers() {
 }
 
 /// The first node is cut off, and runs statements while its clock is 8 hours ahead. Then all is well again.
-async fn write_in_the_future(env: &Env, machines: &Machines, statements: &[&str]) {
+pub(super) async fn write_in_the_future(env: &Env, machines: &Machines, statements: &[&str]) {
     pass(env, 5).await;
     cut(machines, 0, &[1, 2]);
     pass(env, 15).await;

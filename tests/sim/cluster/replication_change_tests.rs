@@ -1,17 +1,22 @@
 //! ALTER TABLE … SET of the replication options: under all faults, and where it meets hints, commits, locks and lost nodes.
 
 use super::{
+    clock_tests::{pass, write_in_the_future},
+    history_tests::small_plan,
+    job_tests::{keyspace, settle},
     statement_tests::{ask, session, shard},
     tests::{found, plan, with_table_of},
     *,
 };
 use distdb::{
+    base::join::join_all,
     catalog::replacement,
     cluster::{Change, Settings},
+    coordinator::{PartitionAction, TableName},
     error::Effect,
     txn::Broken,
 };
-use futures_lite::future::zip;
+use futures_lite::future::{or, zip};
 
 const ROWS: &str = "SELECT string_agg(k || '=' || v, ' ' ORDER BY k) FROM t";
 const LISTED: &str = "SELECT string_agg(key || '=' || (data->>'v'), ' ' ORDER BY key) FROM system.divergent_ops";
@@ -188,6 +193,147 @@ fn a_commit_that_the_switch_overtakes_is_not_acknowledged() {
         assert_eq!(ask(&mut open, "COMMIT").await.unwrap_err().state(), SqlState::SERIALIZATION_FAILURE);
         assert_eq!([text(first, ROWS).await, text(first, LISTED).await], ["1=old", "2=buffered"]);
         assert_eq!(text(first, "SELECT string_agg(k::text, ' ') FROM late").await, "2");
+    });
+}
+
+#[test]
+fn a_commit_is_listed_after_two_switches_but_not_after_a_truncation() {
+    const KEYS: &str =
+        "SELECT string_agg(key || '=' || coalesce(data->>'v', '-'), ' ' ORDER BY key) FROM system.divergent_ops";
+    for nodes in [1, 3] {
+        with_table_of(small_plan(1, nodes), move |scenario| async move {
+            create(&scenario, "replication = 'multi'").await;
+            let first = &scenario.machines.all[0];
+            text(first, "CREATE TABLE twin (k INT PRIMARY KEY) WITH (replication = 'multi')").await;
+            let there_and_back =
+                ["ALTER TABLE t SET (replication = 'raft')", "ALTER TABLE t SET (replication = 'multi')"];
+            let unknown = Some(SqlState::STATEMENT_COMPLETION_UNKNOWN);
+            for (key, changes, expected) in [(2, &there_and_back[..], unknown), (3, &["TRUNCATE t"][..], None)] {
+                let mut overtaken = session(first);
+                ask(&mut overtaken, "SET distdb.mixed_transactions = on").await.unwrap();
+                ask(&mut overtaken, &format!("BEGIN; INSERT INTO late VALUES ({key})")).await.unwrap();
+                ask(&mut overtaken, &format!("DELETE FROM t; INSERT INTO t VALUES ({key}, 'new')")).await.unwrap();
+                let mut commit = Box::pin(ask(&mut overtaken, "COMMIT"));
+                assert!(futures_lite::future::poll_once(&mut commit).await.is_none());
+                for change in changes {
+                    text(first, change).await;
+                }
+                assert_eq!(keyspace(&scenario, "t").id, keyspace(&scenario, "twin").id);
+                assert_eq!(commit.await.err().map(|error| error.state()), expected, "{nodes} nodes, {changes:?}");
+                assert_eq!(text(first, KEYS).await, "1=- 2=new");
+            }
+        });
+    }
+}
+
+/// Four sessions repeat transactions of this length, so that three are always open. It never returns.
+async fn overlap_writers(env: &Env, machine: &Machine, length: Duration) {
+    let write = |number: u32| async move {
+        let mut writer = session(machine);
+        let upsert = format!("BEGIN; INSERT INTO t VALUES ({number}, '') ON CONFLICT (k) DO UPDATE SET v = 'new'");
+        env.sleep(length / 4 * number).await;
+        for _ in 0..u64::MAX {
+            let began = env.now();
+            let failure = ask(&mut writer, &upsert).await.err();
+            assert!(failure.as_ref().is_none_or(|it| it.state() == SqlState::SERIALIZATION_FAILURE), "{failure:?}");
+            assert!(env.now() - began < Duration::from_secs(9), "a writer has waited for {:?}", env.now() - began);
+            env.sleep(length).await;
+            ask(&mut writer, "COMMIT").await.unwrap();
+        }
+    };
+    join_all((0..4).map(|number| Box::pin(write(number))).collect()).await;
+}
+
+#[test]
+fn the_switch_gets_past_overlapping_writers_or_names_them() {
+    for (nodes, seconds, query, part) in
+        [(1, 7, MODE, "leader"), (3, 7, MODE, "leader"), (1, 20, STATE, "open transaction")]
+    {
+        with_table_of(small_plan(1, nodes), move |scenario| async move {
+            create(&scenario, "replication = 'raft'").await;
+            let (env, first) = (&scenario.env, &scenario.machines.all[0]);
+            let changing = async {
+                pass(env, seconds).await;
+                start_blocked(first, "replication = 'leader'").await;
+                pass(env, 27).await;
+                assert!(text(first, query).await.contains(part), "{nodes}, {seconds}: {}", text(first, STATE).await);
+            };
+            or(changing, overlap_writers(env, first, Duration::from_secs(seconds))).await;
+        });
+    }
+}
+
+#[test]
+fn rows_from_the_future_hold_up_only_the_jobs_of_their_table() {
+    const MOVES: &str = "SELECT string_agg(state, ' ') FROM system.jobs WHERE id LIKE 'rows%'";
+    const CLOCK: &str = "node n1 made while its clock was far ahead";
+    with_table_of(small(1), |scenario| async move {
+        let (Scenario { env, machines, .. }, second) = (&scenario, &scenario.machines.all[1]);
+        create(&scenario, "replication = 'multi'").await;
+        for name in ["other", "ranged"] {
+            let options = "PARTITION BY RANGE (k) WITH (replication = 'multi')";
+            text(second, &format!("CREATE TABLE {name} (k INT PRIMARY KEY, v TEXT) {options}")).await;
+        }
+        text(second, "INSERT INTO other VALUES (1, 'a'), (9, 'b')").await;
+        // The held-back rows fill more than one page of a pull.
+        let long = [1, 2, 9].map(|key| format!("INSERT INTO ranged VALUES ({key}, repeat('v', 600000))"));
+        let spread = "INSERT INTO t SELECT generate_series(2, 30), 'future'";
+        write_in_the_future(env, machines, &[spread, &long[0], &long[1], &long[2]]).await;
+        let partitions = second.door(0).expect("it serves").coordinator.partitions();
+        let split = || PartitionAction::Split { pid: 0, key: Some("5".into()) };
+
+        partitions.run(&TableName::table("other"), split(), false).await.unwrap();
+        settle(&scenario).await;
+        let mut altering = session(second);
+        ask(&mut altering, "SET statement_timeout = '20s'").await.unwrap();
+        ask(&mut altering, "ALTER TABLE other SET (replication = 'raft')").await.unwrap();
+        assert_eq!(text(second, "SELECT string_agg(v, ' ' ORDER BY k) FROM other").await, "a b");
+
+        start_blocked(second, "replication = 'raft'").await;
+        await_text(env, second, STATE, CLOCK).await;
+        text(second, "TRUNCATE t").await;
+        await_text(env, second, MODE, "raft").await;
+
+        partitions.run(&TableName::table("ranged"), split(), false).await.unwrap();
+        pass(env, 3).await;
+        await_text(env, second, MOVES, CLOCK).await;
+        text(second, "TRUNCATE ranged").await;
+        settle(&scenario).await;
+        text(second, "SET distdb.read_quorum = 'all'; INSERT INTO ranged VALUES (1, 'now'), (9, 'now')").await;
+        let current =
+            "SELECT count(*)::text FROM ranged WHERE (_timestamp >> 22) / 1000 < extract(epoch FROM now()) + 5";
+        assert_eq!(text(second, current).await, "2");
+    });
+}
+
+#[test]
+fn automatic_bounds_stay_automatic() {
+    with_table_of(small_plan(1, 1), |scenario| async move {
+        let first = &scenario.machines.all[0];
+        let small = Change::Set { name: "split_bytes".into(), value: Some(1 << 20) };
+        shard(first).control().change_topology(small).await.unwrap();
+        text(first, "CREATE TABLE t (k INT PRIMARY KEY, v TEXT) PARTITION BY RANGE (k) WITH (bounds = '{10}')").await;
+        text(first, "INSERT INTO t SELECT g, repeat('v', 4000) FROM generate_series(1, 400) g").await;
+        pass(&scenario.env, 30).await;
+        let automatic = || Vec::from_iter(keyspace(&scenario, "t").partitions().iter().map(|it| it.is_automatic));
+        assert_eq!(automatic(), [false, false, true]);
+        text(first, "ALTER TABLE t SET (rf = 3)").await;
+        assert_eq!(automatic(), [false, false, true]);
+    });
+}
+
+#[test]
+fn a_cancellation_does_not_pause_balancing() {
+    with_table_of(small_plan(1, 1), |scenario| async move {
+        create(&scenario, "replication = 'raft'").await;
+        let first = &scenario.machines.all[0];
+        let mut holder = session(first);
+        ask(&mut holder, "BEGIN; LOCK t IN ACCESS SHARE MODE").await.unwrap();
+        start_blocked(first, "rf = 3").await;
+        let id = text(first, "SELECT id FROM system.jobs WHERE id LIKE 'table-%'").await;
+        first.door(0).expect("it serves").coordinator.partitions().cancel_job(&id).await.unwrap();
+        assert_eq!(text(first, STATE).await, "");
+        assert!(!shard(first).control().topology().is_balancing_paused());
     });
 }
 

@@ -131,7 +131,7 @@ impl Source {
         let mut complete = match self.replica {
             Some(replica) => {
                 let others = replicas(core, self.tablet)?.len().saturating_sub(1) as u32;
-                let request = Proto(Freshness { others, operations: Vec::new() });
+                let request = Proto(Freshness { others, storage: target.table.storage.0, ..Freshness::default() });
                 router.call_replica(replica.seat, self.tablet, calls::CatchUp { request }).await?;
                 None
             }

@@ -175,8 +175,8 @@ impl Quorums<'_> {
     pub(super) fn session_freshness(self, tablet: TabletId) -> Freshness {
         let operations = self.session.borrow().operations(tablet).into_iter();
         Freshness {
-            others: 0,
             operations: operations.map(|(node, sequence)| OperationId { node: node.0, sequence }).collect(),
+            ..Freshness::default()
         }
     }
 

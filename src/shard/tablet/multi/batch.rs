@@ -439,7 +439,10 @@ impl<'a> Batch<'a> {
             if self.state.applied.contains(id) {
                 continue;
             }
-            if self.replica.is_ahead(Timestamp(operation.stamp)) {
+            // An operation on a dropped table changes no record, so the clock need not reach its stamp.
+            let is_ahead = self.replica.is_ahead(Timestamp(operation.stamp));
+            let is_dropped = |entry: &Entry| storage_of(&entry.key).is_ok_and(|storage| self.catalog.is_gone(storage));
+            if is_ahead && !operation.entries.iter().all(is_dropped) {
                 self.replica.held_back.update(|count| count + 1);
                 self.replica.host.held_back_at.set(Some(self.replica.env().now()));
                 continue;
@@ -461,7 +464,9 @@ impl<'a> Batch<'a> {
                     self.merge_entry(&mut draft, entry, own.max(Timestamp(operation.mark)), oldest).await?;
                 }
             }
-            self.replica.host.sequencer.observe(Timestamp(operation.stamp));
+            if !is_ahead {
+                self.replica.host.sequencer.observe(Timestamp(operation.stamp));
+            }
             self.take(draft);
             self.note_applied(operation);
             outcome.changed += 1;

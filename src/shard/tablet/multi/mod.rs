@@ -49,6 +49,7 @@ mod writer;
 
 pub use long_entries::marker as long_entry_marker;
 pub use losers::{LoserReport, LostWrite};
+pub use pull::held_back_writes;
 pub use repair::records_of;
 pub use rules::BindRules;
 pub use salvage::{Salvage, StoredReplica};

@@ -4,6 +4,7 @@
 //! outage or a pause it pulls at once. Reads pull in the foreground.
 
 use super::{
+    batch::storage_of,
     calls::FetchUpdates,
     oplog,
     peer::Peer,
@@ -13,15 +14,15 @@ use super::{
     writer::{Source, Work},
 };
 use crate::{
-    base::{boxed::boxed, hash, join::join_all},
+    base::{boxed::boxed, hash, ids::StorageId, join::join_all, system_time, time::Timestamp},
     cluster::proto::Proto,
     error::{Error, Result},
     replication::multi::{
         AppliedSet,
-        proto::{FetchReply, FetchRequest, Freshness},
+        proto::{FetchReply, FetchRequest, Freshness, Operation, OperationId},
     },
 };
-use std::{rc::Rc, time::Duration};
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 /// The time between two rounds, and so the time that a push has to arrive.
 const ROUND: Duration = Duration::from_secs(1);
@@ -38,6 +39,8 @@ pub(super) struct Fetched {
     pub applied: AppliedSet,
     has_progressed: bool,
     is_truncated: bool,
+    /// The operations of the page that are too far ahead to be applied, each with the storages of its rows.
+    ahead: Vec<(OperationId, BTreeSet<StorageId>)>,
 }
 
 /// Exchanges summaries, and applies one page of the wanted operations. `None` wants all.
@@ -51,13 +54,17 @@ pub(super) async fn fetch(replica: &Rc<Replica>, peer: &Peer, wanted: Option<&Ap
         return Err(unavailable("another replica has taken the peer's place"));
     }
     let (applied, first) = (AppliedSet::from_runs(&summary.applied), operations.first().and_then(|first| first.id));
+    let ahead = operations.iter().filter(|operation| replica.is_ahead(Timestamp(operation.stamp)));
+    let storages =
+        |it: &Operation| it.entries.iter().map(|entry| storage_of(&entry.key)).collect::<Result<BTreeSet<_>>>();
+    let ahead = ahead.filter_map(|it| Some((it.id?, storages(it).ok()?))).collect();
     let mut has_progressed = false;
     if let Some(first) = first {
         replica.glimpsed.borrow_mut().union(&applied);
         let changed = replica.queue.submit(Work::Receive(operations, Source::Pull)).await?.changed;
         has_progressed = changed > 0 || replica.state.borrow().applied.contains(first);
     }
-    Ok(Fetched { applied, has_progressed, is_truncated })
+    Ok(Fetched { applied, has_progressed, is_truncated, ahead })
 }
 
 /// Handles [`FetchUpdates`].
@@ -91,25 +98,47 @@ pub(super) async fn announce(replica: &Rc<Replica>) {
     layout.peers.iter().for_each(|peer| peer.wake.set());
 }
 
-/// Pulls until the replica has all that a peer had when this began.
-pub(super) async fn pull_all(replica: &Rc<Replica>, peer: &Peer) -> Result<()> {
+/// Pulls until the replica has all that a peer had when this began, but for held-back operations that the caller does not need.
+/// False if the replica cannot take some of them yet.
+pub(super) async fn pull_all(replica: &Rc<Replica>, peer: &Peer, freshness: &Freshness) -> Result<bool> {
     let mut fetched = fetch(replica, peer, None).await?;
-    let (target, mut rounds_in_vain) = (fetched.applied.clone(), 0);
-    while !replica.state.borrow().applied.covers(&target) {
+    let (target, mut skipped, mut rounds_in_vain) = (fetched.applied.clone(), AppliedSet::default(), 0);
+    loop {
+        let skipped_before = skipped.len();
+        let unneeded = fetched.ahead.iter().filter(|(_, all)| !all.iter().any(|it| is_needed(replica, freshness, *it)));
+        unneeded.for_each(|(id, _)| skipped.insert(*id));
+        let missing = target.difference(&replica.state.borrow().applied).difference(&skipped);
+        if missing.is_empty() {
+            return Ok(true);
+        }
         // The first summary may list an operation that was committed after the page was read.
-        rounds_in_vain += u32::from(!fetched.has_progressed);
+        rounds_in_vain += u32::from(!fetched.has_progressed && skipped.len() == skipped_before);
         if rounds_in_vain > 1 {
             peer.wake.set();
-            return Err(unavailable("a peer has operations that this replica cannot take yet"));
+            return Ok(false);
         }
-        fetched = fetch(replica, peer, None).await?;
+        // The skipped operations could fill every page.
+        fetched = fetch(replica, peer, (!skipped.is_empty()).then_some(&missing)).await?;
     }
-    Ok(())
 }
 
-/// Pulls until the replica has all that so many others have, and the operations of a session.
-pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: AppliedSet) -> Result<()> {
-    let layout = replica.layout();
+/// Whether a caller needs the operations on a storage. One that this replica does not know may be in any keyspace.
+fn is_needed(replica: &Replica, freshness: &Freshness, storage: StorageId) -> bool {
+    let keyspace = replica.transactions().catalog().table_of_storage(storage).map(|table| table.keyspace.0);
+    (freshness.storage == 0 || freshness.storage == storage.0)
+        && (freshness.keyspace == 0 || keyspace.is_none_or(|own| own == freshness.keyspace))
+}
+
+/// The error for the operations that a node has stamped with a wrong clock, up to `latest`.
+pub fn held_back_writes(node: &str, latest: Timestamp) -> Error {
+    let until = system_time::show((latest.millis() / 1000 * 1_000_000) as i64);
+    unavailable(format!("writes that node {node} made while its clock was far ahead are held back until {until}"))
+        .with_hint("Wait until then, or truncate or drop the table that has these rows.")
+}
+
+/// Pulls until the replica has all that `freshness.others` peers have, and the operations of a session.
+pub(super) async fn catch_up(replica: &Rc<Replica>, freshness: &Freshness, mut session: AppliedSet) -> Result<()> {
+    let (layout, others, mut wrong_clock) = (replica.layout(), freshness.others, None);
     let mut lacking = (others as usize).min(layout.established.len().saturating_sub(1));
     let has_session = |session: &AppliedSet| replica.state.borrow().applied.covers(session);
     let mut peers: Vec<&Rc<Peer>> =
@@ -119,9 +148,15 @@ pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: Ap
     let pulling = async {
         for peer in peers {
             let counts = lacking > 0 && layout.is_established(peer.place.id());
-            let has_pulled = (counts || !has_session(&session)) && pull_all(replica, peer).await.is_ok();
-            if has_pulled && counts && peer.is_ready() {
+            if !counts && has_session(&session) {
+                continue;
+            }
+            let Ok(has_all) = pull_all(replica, peer, freshness).await else { continue };
+            let latest = Timestamp(peer.summary.borrow().promise);
+            if has_all && counts && peer.is_ready() {
                 lacking -= 1;
+            } else if !has_all && replica.is_ahead(latest) {
+                wrong_clock = Some(held_back_writes(&layout.topology.name_of(peer.place.seat.node), latest));
             }
         }
     };
@@ -130,7 +165,8 @@ pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: Ap
     if lacking > 0 {
         let message =
             format!("too few replicas of tablet {} answer for a read quorum of {}", replica.tablet.id, others + 1);
-        return Err(unavailable(message).with_hint("Start the other nodes, or ask for a lower read quorum."));
+        let too_few = unavailable(message).with_hint("Start the other nodes, or ask for a lower read quorum.");
+        return Err(wrong_clock.unwrap_or(too_few));
     }
     if has_asked_all {
         // What only a removed replica had will never come.

@@ -29,7 +29,10 @@ use crate::{
     error::{Effect, Error, Result},
     replication::multi::{
         AppliedSet,
-        proto::{MergeReply, MergeRequest, MutateReply, MutateRequest, Operation, OperationId, PushRequest, Summary},
+        proto::{
+            Freshness, MergeReply, MergeRequest, MutateReply, MutateRequest, Operation, OperationId, PushRequest,
+            Summary,
+        },
         relay::Relay,
     },
     txn::Broken,
@@ -186,7 +189,7 @@ pub(super) async fn receive(replica: &Rc<Replica>, request: PushRequest) -> Resu
     }
     if wants_pull {
         // The summary tells the sender how far that has come.
-        let _ = boxed(pull::pull_all(replica, &peer)).await;
+        let _ = boxed(pull::pull_all(replica, &peer, &Freshness::default())).await;
     }
     Ok(replica.summary())
 }
@@ -211,7 +214,8 @@ pub(super) async fn merge(replica: &Rc<Replica>, request: MergeRequest) -> Resul
     let has_delete = || request.entries.iter().any(|it| merge::is_purgeable(&it.record, Timestamp::MAX));
     if request.is_salvaged && has_delete() {
         // The delete gets a new stamp if it wins here, so later writes must arrive first. A peer that is down must not block it.
-        let _ = boxed(pull::catch_up(replica, u32::MAX - 1, AppliedSet::default())).await;
+        let from_all = Freshness { others: u32::MAX - 1, ..Freshness::default() };
+        let _ = boxed(pull::catch_up(replica, &from_all, AppliedSet::default())).await;
     }
     replica.glimpsed.borrow_mut().union(&AppliedSet::up_to(&request.operations));
     let is_repair = !request.is_operation;

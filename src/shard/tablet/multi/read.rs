@@ -48,8 +48,8 @@ pub(super) async fn prepare(replica: &Rc<Replica>, freshness: Option<&Freshness>
         let message = format!("this replica of tablet {} is being synchronised", replica.tablet.id);
         return Err(unavailable(message).with_hint("Try again when system.replicas no longer shows needs_sync."));
     }
-    match freshness.and_then(|freshness| Some((freshness.others, pull::lacks(replica, freshness)?))) {
-        Some((others, session)) => boxed(pull::catch_up(replica, others, session)).await,
+    match freshness.and_then(|freshness| Some((freshness, pull::lacks(replica, freshness)?))) {
+        Some((freshness, session)) => boxed(pull::catch_up(replica, freshness, session)).await,
         None => Ok(()),
     }
 }

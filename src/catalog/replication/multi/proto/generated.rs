@@ -67,6 +67,12 @@ pub struct Freshness {
     /// The operations of a session token.
     #[prost(message, repeated, tag = "2")]
     pub operations: ::prost::alloc::vec::Vec<OperationId>,
+    /// If one of these is set, `others` does not need the operations that are held back for their stamps and belong to
+    /// another storage or keyspace. Releases up to 0.3 ignore both, and wait for all operations.
+    #[prost(uint32, tag = "3")]
+    pub storage: u32,
+    #[prost(uint32, tag = "4")]
+    pub keyspace: u32,
 }
 /// A replica, and an upper bound of the operations that its answer reflects.
 #[derive(Clone, PartialEq, ::prost::Message)]
