@@ -62,3 +62,15 @@ fn the_portable_back_end_makes_no_io_uring_call_when_it_is_chosen() {
     // Its files are those of the other back end, if this machine has that.
     assert_eq!(count(&folder.start()), 1);
 }
+
+/// The limit is a multiple of a sector but not of a block, so the kernel shortens the same write again and again.
+#[test]
+fn a_write_that_makes_no_progress_fails() {
+    for backend in ["auto", "portable"] {
+        let folder = Folder::new();
+        let started = Node::start_under("ulimit -f 3907;", folder.path().join("data"), &["--io-backend", backend]);
+        let log = started.err().expect("no log segment fits");
+        // A device with sectors of 4 KiB refuses the shortened write itself.
+        assert!(log.contains("no data beyond byte 2000384") || log.contains("Invalid argument"), "{backend}: {log}");
+    }
+}

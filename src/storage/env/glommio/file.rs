@@ -97,18 +97,18 @@ impl File {
 
     pub(in crate::env) async fn write_at(&self, offset: u64, buffer: Buffer) -> io::Result<Buffer> {
         let Some(mut memory) = buffer.into_memory() else { return Ok(Buffer::zeroed(0)) };
-        let mut done = 0;
+        let (mut done, mut has_stalled) = (0, false);
         while done < memory.as_bytes().len() {
             let (count, given_back) =
                 self.perform(Request::Write { offset: offset + done as u64, done }, memory).await?;
             memory = given_back;
-            if count == 0 {
-                return Err(io::Error::from(io::ErrorKind::WriteZero));
+            // A short write is continued at an aligned offset, so a block that was taken in part is written again. A full
+            // device fails that write with its own error.
+            let progress = count - count % super::super::File::ALIGNMENT;
+            if progress == 0 && has_stalled {
+                return Err(stalled_write(offset + (done + count) as u64));
             }
-            // Rarely less than all: the device took a part, for instance just before it ran full. The next write tells.
-            // It must be aligned, so blocks that were taken in part are written again.
-            done += count;
-            done -= done % super::super::File::ALIGNMENT;
+            (done, has_stalled) = (done + progress, progress == 0);
         }
         Ok(Buffer::from_memory(memory))
     }
@@ -169,6 +169,14 @@ impl File {
         let Ok(file) = Arc::try_unwrap(self.file) else { return Ok(()) };
         self.network.helper.run(move || close(file)).await
     }
+}
+
+/// Linux shortens a write that crosses the limit on a file's size, and fails only one that begins at the limit.
+#[cold]
+fn stalled_write(end: u64) -> io::Error {
+    let message =
+        format!("the file takes no data beyond byte {end}; check the limit on file sizes (ulimit -f, LimitFSIZE=)");
+    io::Error::new(io::ErrorKind::WriteZero, message)
 }
 
 /// The kernel did nothing and asks to be asked again; not to be confused with a failed write.
