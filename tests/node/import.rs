@@ -94,7 +94,8 @@ fn an_ambiguous_file_stops_and_names_the_flag_that_settles_it() {
     let mut client = node.connect();
     client.batch_execute(PEOPLE).unwrap();
     let cyrillic = b"id,name\n1,\xCF\xF0\xE8\xE2\xE5\xF2 \xEC\xE8\xF0\n";
-    let cases: [(&[u8], &str, &str, &str); 11] = [
+    let cases: [(&[u8], &str, &str, &str); 12] = [
+        (b"{\"id\": 1, \"name\": NaN}\n", "line 1, column name", "--null NaN", "1"),
         (b"id,born\n\n1,03/04/1990\n", "line 3, column born", "--date-order dmy", "1|1990-04-03"),
         (b"id,born\n1,04-Mar-65\n", "line 2, column born", "--years-from 1950", "1|1965-03-04"),
         (b"id,born\n1,2001\n", "line 2, column born", "--serial-dates 1900", "1|1905-06-23"),
@@ -338,4 +339,48 @@ fn the_whole_file_is_checked_before_a_multi_leader_table_is_written() {
     }
     assert_eq!(import(&node, "m", "", format!("id,n,a\n{lines}")).out, "imported 30 rows into m\n");
     assert_eq!(rows(&mut client, "SELECT count(*), sum(n) FROM m"), ["31|61"]);
+}
+
+#[test]
+fn rows_between_stray_quotes_are_not_joined_without_a_flag() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let mut load = |flags: &str, data: &str| {
+        client.batch_execute("DROP TABLE IF EXISTS t").unwrap();
+        let output = import(&node, "t", &format!("--create {flags}"), data);
+        output.out + &output.err
+    };
+    let films = "id\ttitle\tyear\n1\t\"Open\t1992\n2\tBetween\t\n3\tInch 12\"\t1994\n";
+    assert!(load("--quotes", films).contains("imported 1 row "));
+    let with_commas = films.replace('\t', ",").replace('\n', "\r\n");
+    for data in [films, with_commas.as_str(), "a|b\nx|\"y\nz|w\"\nu|v\n", "a,b,c\n\"x,y,z\nu,v\",w\nk,l,m\n"] {
+        let told = load("", data);
+        assert!(told.contains("line 2: this could be") && told.contains("--no-quotes"), "{data}: {told}");
+        assert!(load("--no-quotes", data).contains("imported 3 rows"), "{data}");
+    }
+    for data in [
+        "id\tnote\n1\t\"one\ntwo\"\n2\tx\n",
+        "id,note\n1,\"one\ntwo,three\"\n2,x\n",
+        "name,address\nAnn,\"1 Main St\nSalem, OR\"\nBo,x\n",
+        "a,b\nx,\"y\nz,w\"\nu,\"v,v\"\n",
+        "note\n\"one\ntwo\"\nx\n",
+    ] {
+        assert!(load("", data).contains("imported 2 rows"), "{data}");
+    }
+}
+
+#[test]
+fn json_may_have_the_numbers_that_python_adds() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute("CREATE TABLE t (a text, b float8, c float8[])").unwrap();
+    let output = import(&node, "t", "", r#"{"a": "é\" NaN", "b": NaN, "c": [-Infinity, 1, Infinity]}"#);
+    assert_eq!(
+        rows(&mut client, "SELECT concat_ws('|', a, b, c) FROM t"),
+        ["é\" NaN|NaN|{-Infinity,1,Infinity}"],
+        "{output:?}"
+    );
+    assert!(import(&node, "t", "", r#"{"b": 1NaN}"#).err.contains("invalid JSON"));
 }

@@ -88,6 +88,11 @@ impl<'a> Converter<'a> {
         let text = field.text.trim();
         Ok(Some(match (kind, field.syntax) {
             _ if is_null(field, self.options) => return Ok(None),
+            // pandas writes NaN for a missing value of any type.
+            (_, Syntax::JsonValue) if kind != Kind::Number && number::is_special(text) => {
+                let hint = format!("Give --null {text} to read it as NULL.");
+                return Err(invalid(text, "fits only a numeric or floating-point column").with_hint(hint));
+            }
             (Kind::Text, _) => field.text.into(),
             (Kind::Json, Syntax::JsonString) => serde_json::Value::from(field.text).to_string().into(),
             _ if text.is_empty() => return Ok(None),

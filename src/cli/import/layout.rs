@@ -27,7 +27,7 @@ pub struct Layout {
     /// A line of dashes below the header.
     rule_line: Option<u64>,
     /// The line that the header starts on, or else the data.
-    first_line: u64,
+    pub first_line: u64,
     /// Rows may have empty fields after the named ones, up to this number of fields.
     fields_max: usize,
 }
@@ -45,8 +45,11 @@ impl Layout {
         let first_line = lines.number;
         while ["```", "//", "# "].iter().any(|start| sign.starts_with(start)) && lines.next_piece(&mut sign)? {}
         let has_csv_flags = options.delimiter.is_some() || options.header || options.no_header || options.no_quotes;
-        let has_csv_flags =
-            has_csv_flags || options.keep_spaces || options.totals.is_some() || !options.columns.is_empty();
+        let has_csv_flags = has_csv_flags
+            || options.quotes
+            || options.keep_spaces
+            || options.totals.is_some()
+            || !options.columns.is_empty();
         let is_json = starts_like_json(&sign, has_csv_flags);
         if options.format.map_or(is_json, |format| matches!(format, Format::Jsonl | Format::Json)) {
             if has_csv_flags {
@@ -122,6 +125,19 @@ impl Layout {
 
     pub fn is_delimited(&self) -> bool {
         matches!(self.reader, Reader::Delimited(_))
+    }
+
+    /// The separator, if fields may be quoted.
+    pub fn delimiter_with_quotes(&self) -> Option<char> {
+        match self.reader {
+            Reader::Delimited(Dialect { delimiter, has_quotes: true, .. }) => Some(delimiter.into()),
+            _ => None,
+        }
+    }
+
+    /// Whether a row may have so many fields.
+    pub fn takes_fields(&self, count: usize) -> bool {
+        (self.names.len()..=self.fields_max).contains(&count)
     }
 
     /// Whether the format goes with a decimal point: where the comma is the decimal mark, files have other separators.

@@ -24,6 +24,7 @@ mod number;
 mod objects;
 mod options;
 mod profile;
+mod quotes;
 mod record;
 mod rejects;
 mod source;

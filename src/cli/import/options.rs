@@ -76,6 +76,9 @@ pub struct Options {
     /// The separator: one character, or tab [default: detected]
     #[arg(long, value_name = "CHAR", value_parser = delimiter, help_heading = "Layout")]
     pub delimiter: Option<u8>,
+    /// Double quotes enclose a field, even if its lines look like rows
+    #[arg(long, conflicts_with = "no_quotes", help_heading = "Layout")]
+    pub quotes: bool,
     /// Double quotes are ordinary characters
     #[arg(long, help_heading = "Layout")]
     pub no_quotes: bool,

@@ -10,6 +10,7 @@ use super::{
     number::Mark,
     options::{Options, Totals},
     profile::Profile,
+    quotes::QuoteCheck,
     record::Record,
     source::Source,
     table::Kind,
@@ -44,10 +45,12 @@ pub fn run(
     // Each row is held back until the next one shows that it is not the last.
     let (mut rows, mut count) = (layout.rows(source, "checking"), 0);
     let (mut last, mut next) = (Record::default(), Record::default());
+    let mut quotes = QuoteCheck::new(layout, options);
     while rows.next(&mut next)? {
         if count > 0 {
             observe(&last, &mut profiles)?;
         }
+        quotes.as_mut().map_or(Ok(()), |quotes| quotes.observe(&next, rows.text()))?;
         std::mem::swap(&mut last, &mut next);
         count += 1;
     }
@@ -65,6 +68,7 @@ pub fn run(
         notes.extend(decision.map(|decision| format!("the column {} {decision}", column.name)));
     }
     settle(columns, &profiles, layout, options, notes);
+    quotes.map_or(Ok(()), |quotes| quotes.finish(&rows.header, columns, notes))?;
     Ok(count)
 }
 
