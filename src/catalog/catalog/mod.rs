@@ -41,6 +41,7 @@ pub mod repartition;
 pub mod replacement;
 mod restore;
 pub mod retired;
+pub mod revocation;
 pub mod ring;
 mod roles;
 pub mod routine;

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     base::{boxed::boxed, features::Feature, ids::TableId},
-    catalog::{Object, Privileges},
+    catalog::{Object, Privileges, revocation::may_revoke},
     error::{Effect, Result},
     kv::Level,
     sql::{access::Need, plan::Statement},
@@ -186,6 +186,7 @@ impl Connection {
             self.roll_back().await;
             return Err(error);
         }
+        let revokes = self.catalog_change().is_some_and(|change| may_revoke(&change.base, &change.current));
         let tightened = self.catalog_change().map(|change| Tightened::between(&change.base, &change.current));
         let Some(SessionTransaction { kv, .. }) = self.transaction.take() else {
             return Ok(());
@@ -213,6 +214,9 @@ impl Connection {
             }
         }
         committed?;
+        if revokes && let Some(warning) = core.shard.kv().control().revocation_warning() {
+            self.warning(warning);
+        }
         let mut outcome = deferred.send(core.shard.kv()).await;
         for table in tightened.unwrap_or_default() {
             outcome = outcome.and(boxed(table.confirm(core.shard.kv())).await);

@@ -13,6 +13,7 @@ use crate::{
         ids::{NodeId, Seat, ShardId, TabletId},
         join::join_all,
         key,
+        sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -24,7 +25,14 @@ use crate::{
     tablet::Tablet,
     txn::{NewestCatalog, ReadView, Whole},
 };
-use std::{cell::RefCell, collections::BTreeSet, ops::Bound, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 /// How long a statement waits for the current catalog before it goes on with the one it has. Rows are served without the system
 /// tablet, and tablets reject an outdated plan in any case.
@@ -36,8 +44,8 @@ const PUSH_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(super) struct CatalogSync {
     router: Router,
-    /// The nodes that have missed a change and not taken one since. Only the first miss is logged.
-    missed: Rc<RefCell<BTreeSet<NodeId>>>,
+    /// The newest version that this core could not push to each node, until it has. Only a node's first miss is logged.
+    missed: Rc<RefCell<BTreeMap<NodeId, u64>>>,
 }
 
 impl CatalogSync {
@@ -179,6 +187,23 @@ impl CatalogSync {
         Ok(())
     }
 
+    pub fn revocation_warning(&self) -> Option<Error> {
+        let (topology, missed) = (self.router.topology(), self.missed.borrow());
+        let members = missed.keys().filter(|node| topology.members.contains_key(*node));
+        let names = Vec::from_iter(members.map(|node| topology.name_of(*node)));
+        let nodes = match &names[..] {
+            [] => return None,
+            [name] => format!("node {name}"),
+            _ => format!("nodes {}", names.join(", ")),
+        };
+        let warning = Error::new(SqlState::WARNING, format!("the change of access has not reached {nodes}"))
+            .with_detail("The change is committed. Such a node may allow the old access until it is reachable again.")
+            .with_hint(
+                "If the change is urgent, keep clients away from such a node until `distdb node list` shows it as up.",
+            );
+        Some(warning)
+    }
+
     /// False if some nodes do not answer. A task repeats the push to each of those until a newer catalog exists.
     async fn push_to_others(&self, catalog: &Arc<Catalog>) -> bool {
         let Some(network) = self.router.network() else { return true };
@@ -190,7 +215,9 @@ impl CatalogSync {
         };
         let missing = join_all(others.map(|node| Box::pin(push(node))).collect()).await;
         for node in missing.into_iter().flatten() {
-            if self.missed.borrow_mut().insert(node) {
+            let earlier = self.missed.borrow().get(&node).copied();
+            self.missed.borrow_mut().insert(node, catalog.version().max(earlier.unwrap_or(0)));
+            if earlier.is_none() {
                 tracing::warn!(node = topology.name_of(node), "a node has not heard of a change of the catalog yet");
             }
             all_have_it = false;
@@ -219,7 +246,7 @@ impl CatalogSync {
                 self.router.call_seat(Seat { node, core }, calls::InstallCatalog { catalog: catalog.clone() }).await?;
             }
         }
-        self.missed.borrow_mut().remove(&node);
+        self.missed.borrow_mut().retain(|other, version| *other != node || *version > catalog.version());
         Ok(())
     }
 

@@ -431,6 +431,11 @@ impl Control {
         self.0.catalogs.install(catalog, involved).await
     }
 
+    /// After this core has committed a change that takes access away: the client's warning, if some nodes have not confirmed it.
+    pub fn revocation_warning(&self) -> Option<Error> {
+        self.0.catalogs.revocation_warning()
+    }
+
     /// Installs a catalog that this core has, or a newer one, on all cores of one node.
     pub fn push_catalog<'a>(&'a self, node: NodeId, catalog: &'a Arc<Catalog>) -> Boxed<'a, Result<()>> {
         boxed(self.0.catalogs.push(node, catalog))

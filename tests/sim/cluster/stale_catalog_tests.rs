@@ -5,7 +5,7 @@ use super::{
     tests::{plan, with_table, with_table_of},
     *,
 };
-use distdb::txn::Broken;
+use distdb::{node::client::run_script, txn::Broken};
 
 const TABLE: &str = "DROP TABLE IF EXISTS d, fresh; CREATE TABLE d (id INT PRIMARY KEY, a INT); CREATE INDEX d_a ON d (a); \
                      INSERT INTO d SELECT g, g FROM generate_series(1, 20) g";
@@ -302,5 +302,59 @@ fn a_sender_that_keeps_its_catalog_back_is_caught() {
     with_table_of(Plan { adjust, ..plan(1) }, |scenario| async move {
         let errors = errors_beside_schema_changes(&scenario).await;
         assert!(errors.iter().any(|error| error == "the catalog has another version on another node"), "{errors:?}");
+    });
+}
+
+/// Each change, and whether it takes access away.
+const ACCESS_CHANGES: [(&str, bool); 17] = [
+    ("CREATE ROLE guest LOGIN; GRANT team TO guest; GRANT ALL ON d TO guest", false),
+    ("CREATE TABLE fresh (id INT); ALTER TABLE fresh OWNER TO team", false),
+    ("ALTER ROLE guest CREATEDB", false),
+    ("BEGIN; SAVEPOINT s; REVOKE ALL ON d FROM guest; ROLLBACK TO s; COMMENT ON TABLE d IS 'x'; COMMIT", false),
+    ("BEGIN; REVOKE ALL ON d FROM guest; COMMIT", true),
+    ("REVOKE SELECT ON m FROM clerk", true),
+    ("REVOKE SELECT (a) ON d FROM clerk", true),
+    ("REVOKE USAGE ON SCHEMA public FROM PUBLIC", true),
+    ("REVOKE EXECUTE ON FUNCTION pg_sleep(float8) FROM PUBLIC", true),
+    (LEAVE, true),
+    ("ALTER ROLE guest NOLOGIN", true),
+    ("ALTER ROLE guest VALID UNTIL '2001-01-01'", true),
+    ("DROP ROLE guest", true),
+    ("REASSIGN OWNED BY team TO clerk", true),
+    ("ALTER TABLE fresh ENABLE ROW LEVEL SECURITY", true),
+    ("DROP POLICY p ON d", true),
+    ("CREATE OR REPLACE VIEW v AS SELECT * FROM d WHERE a < 0", true),
+];
+
+#[test]
+fn a_revocation_warns_of_the_node_that_it_has_not_reached() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let (others, stale) = (&machines.all[..2], &machines.all[2]);
+        let (writer, reader) = (&mut session(&others[0]), &mut session(stale));
+        let multi = "CREATE TABLE m (id INT PRIMARY KEY) WITH (replication = 'multi'); GRANT SELECT ON m TO clerk";
+        for script in ["CREATE ROLE clerk; CREATE ROLE team", GUARDED, multi] {
+            ask(writer, script).await.unwrap();
+        }
+        ask(reader, "SET ROLE clerk; SET distdb.read_quorum = 'one'").await.unwrap();
+        for other in others {
+            machines.simulation.cut(stale.address, other.address);
+            machines.simulation.cut(other.address, stale.address);
+        }
+        env.sleep(Duration::from_secs(6)).await;
+        let name = shard(stale).router().topology().name_of(shard(stale).router().network().unwrap().own());
+        let warning = format!("the change of access has not reached node {name}");
+        for (change, revokes) in ACCESS_CHANGES {
+            run_script(writer, change).await.unwrap();
+            let told = Vec::from_iter(writer.take_notices().iter().map(|notice| notice.error.message().to_owned()));
+            assert_eq!(told, Vec::from_iter(revokes.then(|| warning.clone())), "{change}");
+        }
+        assert_eq!(ask(reader, "SELECT * FROM public.m WHERE id = 1").await.unwrap(), NO_ROW);
+
+        machines.simulation.mend_all();
+        env.sleep(BALANCED).await;
+        run_script(writer, "REVOKE SELECT ON v FROM clerk").await.unwrap();
+        assert!(!writer.has_notices());
+        assert_eq!(ask(reader, "SELECT * FROM public.m WHERE id = 1").await.unwrap_err().state().as_str(), "42501");
     });
 }
