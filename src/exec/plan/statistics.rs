@@ -14,6 +14,10 @@ pub trait Statistics {
     fn rows(&self, table: &Table) -> Option<f64>;
     /// What ANALYZE found, some time ago.
     fn analyzed(&self, table: &Table) -> Option<&TableStatistics>;
+    /// Whether the sample of a column may have values that a policy or a security barrier hides from the statement's role.
+    fn hides_values(&self, _: &Table, _column: usize) -> bool {
+        false
+    }
     /// Rows that are expected of one of the statement's subplans, once it is planned.
     fn subplan_rows(&self, _number: usize) -> Option<f64> {
         None

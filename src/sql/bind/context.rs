@@ -75,6 +75,8 @@ pub struct BindState {
     definition_depth: Cell<usize>,
     /// The plan holds for no other session or time: a literal may contain the clock, or it depends on an unusual setting.
     pub is_private: Cell<bool>,
+    /// The statement uses a view with `security_barrier`.
+    pub(super) has_barrier_view: Cell<bool>,
     /// What the plan may assume of the statement's parameters.
     pub given: RefCell<Given>,
     /// Levels of expressions around the one that is being bound.

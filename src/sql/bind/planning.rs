@@ -59,6 +59,12 @@ impl Statistics for WithCatalog<'_> {
         self.bind.statistics.analyzed(table)
     }
 
+    fn hides_values(&self, table: &Table, column: usize) -> bool {
+        // Otherwise the statement itself may evaluate its conditions for every row, or else it fails for lack of a privilege.
+        let is_guarded = table.row_security.is_enabled || self.bind.state.has_barrier_view.get();
+        is_guarded && !self.bind.catalog.reveals_column(self.bind.actor.role, table, table.columns[column].id)
+    }
+
     fn subplan_rows(&self, number: usize) -> Option<f64> {
         self.subplan_rows.borrow().get(&number).copied()
     }

@@ -97,6 +97,7 @@ impl Binder<'_> {
         if self.lookup.views.len() >= VIEW_DEPTH_MAX {
             return Err(too_complex(format!("Views may be nested {VIEW_DEPTH_MAX} deep.")));
         }
+        self.context.state.has_barrier_view.update(|has| has || view.security_barrier);
         // Views that each read another twice double the plan with every level.
         count_implied(self.context, view.query.text().len() / 4)?;
         let lookup = Lookup {

@@ -403,6 +403,7 @@ pub fn stored<'k>(table: &Table, column: usize, known: &'k dyn Statistics) -> Op
         distinct: statistics::distinct(known, table, column),
         not_null,
         is_in_key_expression,
+        has_hidden_values: found.is_some() && known.hides_values(table, column),
         source: known,
     })
 }

@@ -1,6 +1,6 @@
 //! How many different values an indexed expression has. ANALYZE samples only columns, so this is derived from theirs.
 
-use super::selectivity::{Facts, Known, is_computable_on_sample};
+use super::selectivity::{Facts, Known};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -37,7 +37,7 @@ pub fn distinct(expr: &Expr, known: Known<'_, '_>) -> Option<f64> {
 
 /// From how often results repeat for some of the column's different values, by the estimator of Haas and Stokes.
 fn by_sample(expr: &Expr, facts: &Facts<'_>) -> Option<f64> {
-    let found = facts.found.filter(|_| is_computable_on_sample(expr))?;
+    let found = facts.sample_for(expr)?;
     let mut sample = Column::new(found.data_type);
     for bytes in found.common.iter().map(|(value, _)| value).chain(&found.histogram) {
         fiber::charge(50);

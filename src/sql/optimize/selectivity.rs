@@ -5,6 +5,7 @@
 //! its histogram, which are a sample of the others.
 
 use super::{
+    barriers::is_leakproof,
     candidates::{Kind, text_prefix},
     current_time, indexed_expressions,
     key_value::{is_constant, key_value},
@@ -58,11 +59,19 @@ pub struct Facts<'a> {
     pub not_null: bool,
     /// A key expression of an index reads it.
     pub is_in_key_expression: bool,
+    /// See [`Statistics::hides_values`].
+    pub has_hidden_values: bool,
     /// Tells the time, for a value that depends on it.
     pub source: &'a dyn Statistics,
 }
 
 impl Facts<'_> {
+    /// The statistics, if an expression may be evaluated for their values. An estimate reveals the results, so only a leakproof
+    /// expression is tried on hidden values.
+    pub fn sample_for(&self, expr: &Expr) -> Option<&ColumnStatistics> {
+        self.found.filter(|_| is_computable_on_sample(expr) && (!self.has_hidden_values || is_leakproof(expr)))
+    }
+
     /// Part of the rows that are NULL here.
     pub fn nulls(&self) -> f64 {
         match self.found {
@@ -399,7 +408,7 @@ fn key_bytes(value: &Expr, facts: &Facts<'_>) -> Option<Vec<u8>> {
 }
 
 /// Whether an expression needs nothing but the values of one column.
-pub fn is_computable_on_sample(expr: &Expr) -> bool {
+fn is_computable_on_sample(expr: &Expr) -> bool {
     let known_later = |part: &Expr| matches!(part, Expr::Parameter { .. } | Expr::Subplan { .. });
     columns_of(expr).len() == 1
         && volatility(expr) == Volatility::Immutable
@@ -409,11 +418,8 @@ pub fn is_computable_on_sample(expr: &Expr) -> bool {
 
 /// The part of a column's sample that a condition over this column alone keeps.
 fn tried(part: &Expr, known: Known<'_, '_>) -> Option<f64> {
-    if !is_computable_on_sample(part) {
-        return None;
-    }
     let facts = known(columns_of(part).first().copied()?)?;
-    let found = facts.found?;
+    let found = facts.sample_for(part)?;
     let sampled = if found.histogram.len() >= SAMPLE_BOUNDS_MIN { found.histogram.as_slice() } else { &[] };
     if sampled.is_empty() && found.common.is_empty() {
         return None;
