@@ -113,3 +113,24 @@ fn export_error(client: &mut Client, statement: &str) -> String {
         Err(error) => format!("{error:?}"),
     }
 }
+
+#[test]
+fn the_condition_of_a_copy_needs_select_on_its_columns() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute("CREATE TABLE t (id int, secret text); CREATE ROLE loader").unwrap();
+    for (granted, condition, is_allowed) in [
+        ("INSERT", "true", true),
+        ("INSERT", "id > 0", false),
+        ("SELECT (id)", "id > 0", true),
+        ("SELECT (id)", "secret IS NULL", false),
+        ("SELECT", "secret IS NULL", true),
+    ] {
+        let mut loader = node.connect();
+        loader.batch_execute(&format!("GRANT {granted} ON t TO loader; SET ROLE loader")).unwrap();
+        let copied = loader.copy_in(&format!("COPY t FROM STDIN WHERE {condition}")).and_then(|rows| rows.finish());
+        let code = copied.err().map(|error| error.code().unwrap().code().to_owned());
+        assert_eq!(code.as_deref(), (!is_allowed).then_some("42501"), "{granted}: {condition}");
+    }
+}

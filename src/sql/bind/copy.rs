@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
-    catalog::{Privileges, Table},
+    catalog::{Object, Privileges, Table},
     error::{Error, Result},
     sql::{
         copy::Encoding,
@@ -84,6 +84,10 @@ fn copy_filter(binder: &mut Binder<'_>, table: &Table, tree: &ast::Expr) -> Resu
     let (namespace, subplans) = (Namespace::of_table(&table.name, None, columns.collect()), binder.subplans.len());
     let condition = binder.condition(tree, "WHERE", Scope { namespace: &namespace, clause: Clause::Where })?;
     let filter = program(vec![condition]);
+    for (position, _) in &filter.inputs {
+        binder.need_on(Object::Table(table.id), Privileges::SELECT | Privileges::BY_COLUMNS);
+        column_needs::need_on_column(binder, table.id.0, table.columns[*position].id, Privileges::SELECT);
+    }
     let refused = if binder.subplans.len() > subplans {
         "a subquery"
     } else if filter.inputs.iter().any(|(position, _)| table.columns[*position].generated.is_some()) {
