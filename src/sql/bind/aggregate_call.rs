@@ -5,6 +5,7 @@ use super::{
     anonymous_rows::comparable,
     call::{AGGREGATE_BASE, CallParts},
     collation::{collate_keys, derived_type, pass_rules, require_equality},
+    order::apply_byte_order,
     position::Start,
     scope::{Clause, Scope},
 };
@@ -125,6 +126,7 @@ impl Binder<'_> {
                 |expression: &Expr| SortKey { expression: expression.clone(), descending: false, nulls_first: false };
             keys = arguments.iter().map(key).collect();
         }
+        apply_byte_order(&mut keys, order_by.iter().copied());
         collate_keys(self.context, &mut keys)?;
         let data_type = derived_type(aggregate_type(resolved.result, &arguments), &arguments)?;
         pass_rules(self.context, name, &mut arguments);

@@ -4,7 +4,7 @@ use super::{
     Binder, Query,
     aggregate::{Output, is_literal_null},
     clauses::{RowLimit, Tail},
-    collation::{field_type, require_equality, require_ordering, sort_key, with_derived_collation},
+    collation::{collated, field_type, require_equality, require_ordering, sort_key, with_derived_collation},
     compare::unnested,
     scope::{Clause, Namespace, Scope, plain},
     set_calls::has_set_call,
@@ -15,7 +15,7 @@ use crate::{
     base::{
         fiber,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{Collation, DataType, TypeKind},
         value::Value,
     },
     error::Result,
@@ -47,6 +47,7 @@ pub(super) struct SortItem {
     by: SortBy,
     descending: bool,
     nulls_first: bool,
+    by_bytes: bool,
     span: Span,
 }
 
@@ -120,6 +121,7 @@ impl Binder<'_> {
             order.push(SortItem {
                 descending,
                 nulls_first,
+                by_bytes: is_by_bytes(key),
                 ..self.sort_item(&key.expr, "ORDER BY", outputs, namespace)?
             });
         }
@@ -160,7 +162,7 @@ impl Binder<'_> {
                 SortBy::Expression(with_derived_collation(settled)?)
             }
         };
-        Ok(SortItem { by, descending: false, nulls_first: false, span })
+        Ok(SortItem { by, descending: false, nulls_first: false, by_bytes: false, span })
     }
 
     /// The output column that an integer constant numbers; any other constant is an error. As in PostgreSQL, parentheses and
@@ -239,7 +241,7 @@ impl Binder<'_> {
     /// The keys of some items over a projection, to which those are added that it lacks.
     fn sort_keys(&mut self, items: Vec<SortItem>, projected: &mut Vec<Expr>, is_distinct: bool) -> Result<Keys> {
         let mut keys = Keys::new();
-        for SortItem { by, descending, nulls_first, span } in items {
+        for SortItem { by, descending, nulls_first, by_bytes, span } in items {
             fiber::charge(100 + 10 * keys.len());
             let position = match by {
                 SortBy::Output(position) => projected[..position]
@@ -263,7 +265,9 @@ impl Binder<'_> {
             require_ordering(self.source, data_type, span)?;
             // A column that is sorted by already decides nothing a second time.
             if keys.iter().all(|(other, _)| *other != position) {
-                let expression = sort_key(self.context, column(position, data_type), &projected[position])?;
+                let key = column(position, data_type);
+                let source = by_bytes.then(|| in_byte_order(key.clone()));
+                let expression = sort_key(self.context, key, source.as_ref().unwrap_or(&projected[position]))?;
                 keys.push((position, SortKey { expression, descending, nulls_first }));
             }
         }
@@ -320,6 +324,22 @@ impl Binder<'_> {
             return Err(self.error(SqlState::INVALID_COLUMN_REFERENCE, message, tree.span()));
         }
         Ok(if is_literal_null(&counted) { None } else { Some(counted) })
+    }
+}
+
+/// Whether a key has `USING ~<~` or `USING ~>~`, which order text by its bytes whatever its collation.
+fn is_by_bytes(tree: &ast::OrderByExpr) -> bool {
+    matches!(&tree.options.sort, Some(ast::OrderBySort::Using(operator)) if operator.to_string().ends_with('~'))
+}
+
+fn in_byte_order(key: Expr) -> Expr {
+    if key.data_type().kind.is_collatable() { collated(key, Collation::C) } else { key }
+}
+
+/// Gives such keys of an aggregate call or a window the collation `C`. `trees` are what the keys were bound from.
+pub(super) fn apply_byte_order<'t>(keys: &mut [SortKey], trees: impl IntoIterator<Item = &'t ast::OrderByExpr>) {
+    for (key, _) in keys.iter_mut().zip(trees).filter(|(_, tree)| is_by_bytes(tree)) {
+        key.expression = in_byte_order(key.expression.clone());
     }
 }
 

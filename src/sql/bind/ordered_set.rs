@@ -9,6 +9,7 @@ use super::{
     arguments::literal,
     call::{AGGREGATE_BASE, CallParts},
     collation::{collate_keys, collated_sides, derived_type},
+    order::apply_byte_order,
     scope::{Clause, Scope},
     set_calls::has_set_call,
 };
@@ -107,6 +108,7 @@ impl Binder<'_> {
             for key in within_group {
                 keys.push(binder.sort_key_of(key, scope)?);
             }
+            apply_byte_order(&mut keys, within_group);
             let direct = &finalizer.insert(binder.finalizer(name, direct, &mut keys, span)?).arguments;
             let filter =
                 parts.filter.map(|it| binder.condition(it, "FILTER", Scope { clause: Clause::Filter, ..scope }));

@@ -3,6 +3,7 @@
 use super::{
     Binder,
     collation::{collate_keys, derived_type, require_equality},
+    order::apply_byte_order,
     position::Start,
     scope::{Clause, Namespace, Scope},
     select_state::{WINDOW_BASE, has_call_of, is_output_clause},
@@ -189,6 +190,7 @@ impl Binder<'_> {
         for key in order_by {
             definition.order.push(self.sort_key_of(key, scope)?);
         }
+        apply_byte_order(&mut definition.order, order_by);
         collate_keys(self.context, &mut definition.order)?;
         if definition.partition.iter().chain(&definition.order).any(|key| has_call_of(&key.expression, WINDOW_BASE)) {
             return Err(self.error(
