@@ -24,7 +24,9 @@ pub(super) fn is_of_data(error: &Error) -> bool {
 
 pub(super) fn run(path: &Path, root: &Json, variables: &Json, scratch: &Scratch) -> Result<Vec<Json>> {
     let bytes = Cell::new(0);
-    Evaluator { root, variables, scratch, is_lax: path.is_lax, current: root, last: 0, bytes: &bytes }.items(&path.root)
+    let is_lax = path.is_lax;
+    Evaluator { root, variables, scratch, is_lax, ignores_structure: is_lax, current: root, last: 0, bytes: &bytes }
+        .items(&path.root)
 }
 
 /// Receives the items of a sequence one by one, so that parts of the document are not copied on the way.
@@ -36,6 +38,8 @@ struct Evaluator<'a> {
     variables: &'a Json,
     scratch: &'a Scratch,
     is_lax: bool,
+    /// A step passes over an item that lacks the structure which it expects: in lax mode, and everywhere after `.**`.
+    ignores_structure: bool,
     /// What `@` and `last` stand for.
     current: &'a Json,
     last: i64,
@@ -77,7 +81,7 @@ impl Evaluator<'_> {
 
     /// The error of strict mode for a document that lacks the structure which the path expects.
     fn structural(&self, state: SqlState, message: &str) -> Result<()> {
-        if self.is_lax { Ok(()) } else { Err(Error::new(state, message)) }
+        if self.ignores_structure { Ok(()) } else { Err(Error::new(state, message)) }
     }
 
     fn each(&self, node: &Node, sink: Sink<'_>) -> Result<()> {
@@ -90,14 +94,10 @@ impl Evaluator<'_> {
             Node::Variable(name) => sink(self.variables.member(name).ok_or_else(|| {
                 Error::new(SqlState::UNDEFINED_OBJECT, format!("could not find jsonpath variable \"{name}\""))
             })?),
-            // After `.**` most items lack the structure of the next step, which is no error in either mode.
-            Node::Access(input, step) if matches!(**input, Node::Access(_, Step::Descendants(..))) && !self.is_lax => {
-                self.each(input, &mut |item| match (step, item) {
-                    (Step::Member(name), _) => item.member(name).map_or(Ok(()), &mut *sink),
-                    _ => self.step(step, item, sink),
-                })
+            Node::Access(input, step) => {
+                let inner = Evaluator { ignores_structure: self.ignores_structure || has_descended(input), ..*self };
+                self.each(input, &mut |item| fiber::recurse(|| inner.step(step, item, sink)))
             }
-            Node::Access(input, step) => self.each(input, &mut |item| fiber::recurse(|| self.step(step, item, sink))),
             Node::Sign { negates, operand } => self.operand(operand)?.iter().try_for_each(|item| match item {
                 Json::Number(number) => sink(&Json::Number(if *negates { number.negate() } else { number.clone() })),
                 _ => Err(Error::new(SqlState::SQL_JSON_NUMBER_NOT_FOUND, "operand of a sign is not a numeric value")),
@@ -136,25 +136,27 @@ impl Evaluator<'_> {
                 Json::Object(members) => members.iter().try_for_each(|(_, value)| sink(value)),
                 _ => self.structural(SqlState::SQL_JSON_OBJECT_NOT_FOUND, "the accessor .* needs an object"),
             }),
-            Step::AnyElement => self.elements(item)?.iter().try_for_each(sink),
-            Step::Elements(ranges) => self.subscripts(self.elements(item)?, ranges, sink),
+            Step::AnyElement => self.elements(item)?.unwrap_or_default().iter().try_for_each(sink),
+            Step::Elements(ranges) => self.elements(item)?.map_or(Ok(()), |all| self.subscripts(all, ranges, sink)),
             Step::Descendants(first, last) => descend(item, 0, (*first, *last), sink),
             Step::Filter(condition) => self.unwrapped(item).iter().try_for_each(|current| {
                 if (Evaluator { current, ..*self }).truth(condition)? == Some(true) { sink(current) } else { Ok(()) }
             }),
             Step::Method(Method::Type) => sink(&Json::String(item.type_name().into())),
-            Step::Method(Method::Size) => sink(&Json::Number(Numeric::from(self.elements(item)?.len() as i64))),
+            Step::Method(Method::Size) => {
+                self.elements(item)?.map_or(Ok(()), |all| sink(&Json::Number(Numeric::from(all.len() as i64))))
+            }
             Step::Method(method) => self.unwrapped(item).iter().try_for_each(|item| apply(*method, item, sink)),
         }
     }
 
-    /// The elements of an array. In lax mode any other value counts as an array of itself.
-    fn elements<'j>(&self, item: &'j Json) -> Result<&'j [Json]> {
+    /// The elements of an array. In lax mode any other value counts as an array of itself. `None` if the item is passed over.
+    fn elements<'j>(&self, item: &'j Json) -> Result<Option<&'j [Json]>> {
         if let Json::Array(elements) = item {
-            return Ok(elements);
+            return Ok(Some(&elements[..]));
         }
         self.structural(SqlState::SQL_JSON_ARRAY_NOT_FOUND, "jsonpath array accessor can only be applied to an array")?;
-        Ok(slice::from_ref(item))
+        Ok(self.is_lax.then_some(slice::from_ref(item)))
     }
 
     fn subscripts(&self, elements: &[Json], ranges: &[(Node, Option<Node>)], sink: Sink<'_>) -> Result<()> {
@@ -238,6 +240,18 @@ impl Evaluator<'_> {
         }
         Ok((!is_unknown || holds && self.is_lax).then_some(holds))
     }
+}
+
+/// Whether one of the steps that a path ends with is `.**`.
+fn has_descended(mut node: &Node) -> bool {
+    while let Node::Access(input, step) = node {
+        fiber::charge(2);
+        if matches!(step, Step::Descendants(..)) {
+            return true;
+        }
+        node = input;
+    }
+    false
 }
 
 fn compare(operator: Comparison, left: &Json, right: &Json) -> Option<bool> {
