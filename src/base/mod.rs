@@ -31,6 +31,7 @@ pub mod password;
 pub mod position;
 pub mod protobuf;
 pub mod random;
+pub mod reservation;
 pub mod row;
 pub mod row_scan;
 pub mod saslprep;

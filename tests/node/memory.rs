@@ -199,3 +199,25 @@ fn changes_spill_what_they_keep_and_leave_nothing() {
     drop(client);
     settle(&node);
 }
+
+#[test]
+fn text_search_is_charged_to_the_statement_memory() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute("CREATE EXTENSION pg_trgm").unwrap();
+    let words = "(SELECT string_agg('w' || n || ':' || n, ' ')::tsvector FROM generate_series(1, 9000) n)";
+    // Each needs more than a core's 25 MiB at the given size, and is within the limits of one call.
+    let calls = [
+        ("ts_headline('simple', repeat('cat ', SIZE), (repeat('cat|', 99) || 'cat')::tsquery)", "11000"),
+        ("ts_rank_cd(WORDS, (repeat('w:*|', SIZE) || 'x')::tsquery)", "100"),
+        ("WORDS @@ (repeat('w:* <0> (', SIZE) || 'x' || repeat(')', SIZE))::tsquery", "500"),
+        ("word_similarity('cat', repeat('dog ', SIZE))", "250000"),
+    ];
+    for (call, size) in calls {
+        let query = format!("SELECT {}", call.replace("WORDS", words));
+        assert_eq!(state(&mut client, &query.replace("SIZE", size)), "53200", "{call}");
+        client.batch_execute(&query.replace("SIZE", "2")).unwrap();
+        settle(&node);
+    }
+}

@@ -1,7 +1,10 @@
 //! Whether a document matches a query, and where.
 
 use super::{Node, Query, Term, Vector, query::Operator};
-use crate::base::fiber;
+use crate::{
+    base::{fiber, reservation::Reservation},
+    error::Result,
+};
 
 /// Where the terms of a query occur. A term comes with its index in the query.
 pub trait Occurrences {
@@ -32,20 +35,22 @@ impl Occurrences for Vector<'_> {
 }
 
 /// `document @@ query`.
-pub fn matches(query: &Query<'_>, document: &impl Occurrences) -> bool {
-    query.root().is_some_and(|root| holds(query, root, document))
+pub fn matches(query: &Query<'_>, document: &impl Occurrences) -> Result<bool> {
+    query.root().map_or(Ok(false), |root| holds(query, root, document))
 }
 
-fn holds(query: &Query<'_>, at: usize, document: &impl Occurrences) -> bool {
+fn holds(query: &Query<'_>, at: usize, document: &impl Occurrences) -> Result<bool> {
     fiber::charge(10);
     let operand = |at| fiber::recurse(|| holds(query, at, document));
-    match query.nodes()[at] {
+    Ok(match query.nodes()[at] {
         Node::Term(ref term) => document.has(at, term),
-        Node::Not(inner) => !operand(inner),
-        Node::Binary(Operator::And, left, right) => operand(left) && operand(right),
-        Node::Binary(Operator::Or, left, right) => operand(left) || operand(right),
-        Node::Binary(Operator::Phrase(_), ..) => spans(query, at, document).is_some_and(|found| found.is_match()),
-    }
+        Node::Not(inner) => !operand(inner)?,
+        Node::Binary(Operator::And, left, right) => operand(left)? && operand(right)?,
+        Node::Binary(Operator::Or, left, right) => operand(left)? || operand(right)?,
+        Node::Binary(Operator::Phrase(_), ..) => {
+            spans(query, at, document, &mut Reservation::default())?.is_some_and(|found| found.is_match())
+        }
+    })
 }
 
 /// The places at which a part of a phrase matches.
@@ -62,6 +67,11 @@ pub struct Spans {
 impl Spans {
     pub fn is_match(&self) -> bool {
         self.is_negated || !self.ends.is_empty()
+    }
+
+    /// The memory that it takes.
+    pub fn bytes(&self) -> usize {
+        size_of::<Spans>() + self.ends.capacity() * size_of::<u32>()
     }
 
     fn negated(self) -> Spans {
@@ -97,33 +107,46 @@ impl Spans {
 }
 
 /// The matches of a node within a phrase; `None` if they depend on places that are not known.
-pub fn spans(query: &Query<'_>, at: usize, document: &impl Occurrences) -> Option<Spans> {
+pub fn spans(
+    query: &Query<'_>,
+    at: usize,
+    document: &impl Occurrences,
+    memory: &mut Reservation,
+) -> Result<Option<Spans>> {
     fiber::charge(30);
-    let operand = |at| fiber::recurse(|| spans(query, at, document));
-    let is_ruled_out = |found: &Option<Spans>| found.as_ref().is_some_and(|found| !found.is_match());
-    match query.nodes()[at] {
-        Node::Term(ref term) => Some(Spans { ends: document.places(at, term)?, ..Spans::default() }),
-        Node::Not(inner) => operand(inner).map(Spans::negated),
-        Node::Binary(Operator::Or, left, right) => {
-            let [left, right] =
-                [operand(left)?, operand(right)?].map(|side| if side.is_match() { side } else { Spans::default() });
-            let width = left.width.max(right.width);
-            Some(left.widened(width).union(right.widened(width)))
-        }
+    let operand = |at: usize, memory: &mut Reservation| fiber::recurse(|| spans(query, at, document, memory));
+    Ok(match query.nodes()[at] {
+        Node::Term(ref term) => document.places(at, term).map(|ends| Spans { ends, ..Spans::default() }),
+        Node::Not(inner) => operand(inner, memory)?.map(Spans::negated),
         Node::Binary(operator, left, right) => {
-            let left = operand(left);
-            let right = if is_ruled_out(&left) { Some(Spans::default()) } else { operand(right) };
-            if is_ruled_out(&right) {
-                return Some(Spans::default());
+            let rules_out =
+                |side: &Option<Spans>| operator != Operator::Or && side.as_ref().is_some_and(|it| !it.is_match());
+            let left = operand(left, memory)?;
+            if rules_out(&left) {
+                return Ok(Some(Spans::default()));
             }
-            let (left, right) = (left?, right?);
-            Some(if let Operator::Phrase(distance) = operator {
-                let width = left.width + u32::from(distance) + right.width;
-                left.widened(width).intersection(&right)
-            } else {
-                let width = left.width.max(right.width);
-                left.widened(width).intersection(&right.widened(width))
-            })
+            // A query that nests to the right holds one such list for each level.
+            let bytes = left.as_ref().map_or(0, Spans::bytes);
+            memory.grow(bytes)?;
+            let right = operand(right, memory)?;
+            memory.shrink(bytes);
+            if rules_out(&right) {
+                return Ok(Some(Spans::default()));
+            }
+            left.zip(right).map(|(left, right)| combined(operator, left, right))
+        }
+    })
+}
+
+fn combined(operator: Operator, left: Spans, right: Spans) -> Spans {
+    let [left, right] = [left, right].map(|side| if side.is_match() { side } else { Spans::default() });
+    let width = left.width.max(right.width);
+    match operator {
+        Operator::Or => left.widened(width).union(right.widened(width)),
+        Operator::And => left.widened(width).intersection(&right.widened(width)),
+        Operator::Phrase(distance) => {
+            let width = left.width + u32::from(distance) + right.width;
+            left.widened(width).intersection(&right)
         }
     }
 }

@@ -7,7 +7,10 @@ use super::{
     too_large,
     vector::{Lexeme, POSITION_MAX},
 };
-use crate::{base::fiber, error::Result};
+use crate::{
+    base::{fiber, reservation::Reservation},
+    error::Result,
+};
 use std::f64::consts::LN_2;
 
 /// What an occurrence counts, for the weights D to A.
@@ -137,24 +140,35 @@ impl Occurrences for Window {
 
 impl Window {
     /// How many words must be taken after the first until the query matches.
-    fn grow<'w>(&mut self, query: &Query<'_>, mut words: impl Iterator<Item = &'w &'w [Hit<'w>]>) -> Option<usize> {
+    fn grow<'w>(
+        &mut self,
+        query: &Query<'_>,
+        words: impl Iterator<Item = &'w &'w [Hit<'w>]>,
+        memory: &mut Reservation,
+    ) -> Result<Option<usize>> {
         fiber::charge(self.0.len());
         self.0.iter_mut().for_each(Vec::clear);
-        words.position(|word| {
-            word.iter().for_each(|hit| self.0[hit.term].push(hit.position.place.into()));
-            matches(query, &*self)
-        })
+        for (taken, word) in words.enumerate() {
+            for hit in *word {
+                memory.push(&mut self.0[hit.term], u32::from(hit.position.place))?;
+            }
+            if matches(query, &*self)? {
+                return Ok(Some(taken));
+            }
+        }
+        Ok(None)
     }
 }
 
-fn hits<'v>(vector: Vector<'v>, query: &Query<'_>) -> Result<Vec<Hit<'v>>> {
-    let mut hits = Vec::new();
+fn hits<'v>(vector: Vector<'v>, query: &Query<'_>, memory: &mut Reservation) -> Result<Vec<Hit<'v>>> {
+    let mut hits: Vec<Hit<'v>> = Vec::new();
     for (index, term) in query.terms() {
         for lexeme in vector.find(&term.text, term.is_prefix) {
-            let positions = lexeme.positions().filter(|position| term.takes_weight(position.weight));
-            hits.extend(positions.map(|position| Hit { position, lexeme: lexeme.bytes, term: index }));
-            if hits.len() > HITS_MAX {
-                return Err(too_large("too many matches to rank", "Use fewer terms, or longer prefixes."));
+            for position in lexeme.positions().filter(|position| term.takes_weight(position.weight)) {
+                if hits.len() == HITS_MAX {
+                    return Err(too_large("too many matches to rank", "Use fewer terms, or longer prefixes."));
+                }
+                memory.push(&mut hits, Hit { position, lexeme: lexeme.bytes, term: index })?;
             }
         }
     }
@@ -167,17 +181,21 @@ fn hits<'v>(vector: Vector<'v>, query: &Query<'_>) -> Result<Vec<Hit<'v>>> {
 
 /// `ts_rank_cd`: by the covers, which are the shortest stretches that match. It ignores lexemes without positions.
 pub fn by_cover_density(weights: Weights, vector: Vector<'_>, query: &Query<'_>, normalization: i32) -> Result<f32> {
-    let hits = hits(vector, query)?;
+    let memory = &mut Reservation::default();
+    let hits = hits(vector, query, memory)?;
     if hits.is_empty() {
         return Ok(0.0);
     }
-    let words: Vec<&[Hit<'_>]> = hits.chunk_by(|a, b| (a.position, a.lexeme) == (b.position, b.lexeme)).collect();
+    let mut words: Vec<&[Hit<'_>]> = Vec::new();
+    for word in hits.chunk_by(|a, b| (a.position, a.lexeme) == (b.position, b.lexeme)) {
+        memory.push(&mut words, word)?;
+    }
     let mut window = Window(vec![Vec::new(); query.nodes().len()]);
     let (mut rank, mut covers, mut closeness, mut last_middle) = (0.0, 0.0, 0.0, None);
     let mut from = 0;
-    while let Some(more) = window.grow(query, words[from..].iter()) {
+    while let Some(more) = window.grow(query, words[from..].iter(), memory)? {
         let end = from + more;
-        let start = end - window.grow(query, words[from..=end].iter().rev()).unwrap_or(more);
+        let start = end - window.grow(query, words[from..=end].iter().rev(), memory)?.unwrap_or(more);
         from = start + 1;
         let (first, last) = (usize::from(words[start][0].position.place), usize::from(words[end][0].position.place));
         let inverse = |word: &&[Hit<'_>]| 1.0 / f64::from(weights[usize::from(word[0].position.weight)]);

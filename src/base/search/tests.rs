@@ -134,9 +134,13 @@ fn any_query_applies_to_any_document() {
         let (bytes, query) =
             (vector_of(&english, &text).unwrap(), english.query(&any_query(random, 3), Syntax::Operators).unwrap());
         let (vector, normalization) = (Vector::new(&bytes), random.below(64) as i32);
-        let is_match = matches(&query, &vector);
+        let is_match = matches(&query, &vector).unwrap();
         matched += u64::from(is_match);
-        assert_eq!(matches(&query.negated().unwrap(), &vector), !is_match && query.root().is_some(), "seed {seed}");
+        assert_eq!(
+            matches(&query.negated().unwrap(), &vector).unwrap(),
+            !is_match && query.root().is_some(),
+            "seed {seed}"
+        );
         assert!(rank::by_frequency(DEFAULT_WEIGHTS, vector, &query, normalization) >= 0.0, "seed {seed}");
         assert!(rank::by_cover_density(DEFAULT_WEIGHTS, vector, &query, normalization).unwrap() >= 0.0, "seed {seed}");
 
@@ -183,7 +187,7 @@ fn the_deepest_queries_work_and_larger_ones_are_refused() {
         for text in [&negations, &phrase] {
             let query = parse_query(text).unwrap();
             check_query(&query);
-            assert!(matches(&query, &Vector::new(&bytes)));
+            assert!(matches(&query, &Vector::new(&bytes)).unwrap());
             assert!(headline(&english, "cat", &query, &options).unwrap().contains("cat"));
             assert_eq!(rewrite(&query, &query, &query).unwrap_err().state(), SqlState::PROGRAM_LIMIT_EXCEEDED);
         }

@@ -4,6 +4,7 @@
 //! word are followed by their parts, so tokens can overlap. Indexes store the results, so the rules never change.
 
 use crate::base::fiber;
+use std::sync::Arc;
 use unicode_normalization::char::is_combining_mark;
 use unicode_width::UnicodeWidthChar;
 
@@ -174,6 +175,17 @@ impl<'t> Iterator for Tokens<'t> {
     }
 }
 
+/// The tokens of a text that the iterator owns, so that it can outlive the call that made it.
+pub fn owned_tokens(text: Arc<str>) -> impl Iterator<Item = (Kind, Arc<str>)> {
+    let mut state: Tokens<'static> = Tokens::new("");
+    std::iter::from_fn(move || {
+        let mut tokens = state.with_text(&text);
+        let next = tokens.next().map(|(kind, _, token)| (kind, Arc::from(token)));
+        state = tokens.with_text("");
+        next
+    })
+}
+
 impl<'t> Tokens<'t> {
     pub fn new(text: &'t str) -> Tokens<'t> {
         Tokens {
@@ -185,6 +197,11 @@ impl<'t> Tokens<'t> {
             no_file_before: 0,
             no_comment_before: 0,
         }
+    }
+
+    fn with_text<'u>(&self, text: &'u str) -> Tokens<'u> {
+        let Tokens { text: _, at, mode, is_hidden, no_host_before, no_file_before, no_comment_before } = *self;
+        Tokens { text, at, mode, is_hidden, no_host_before, no_file_before, no_comment_before }
     }
 
     /// Zero at the end of the text.

@@ -11,7 +11,10 @@
 //! there. The offsets let a search find a lexeme without decoding the others.
 
 use super::{check_lexeme, too_large};
-use crate::{base::fiber, error::Result};
+use crate::{
+    base::{fiber, reservation::Reservation},
+    error::Result,
+};
 use std::collections::BTreeMap;
 
 /// Later words all have this position.
@@ -20,6 +23,8 @@ pub const POSITION_MAX: u16 = 16_383;
 pub const POSITIONS_MAX: usize = 256;
 /// Bytes of the lexemes and positions of one value.
 const SIZE_MAX: usize = (1 << 20) - 1;
+/// What a lexeme takes in a [`VectorBuilder`] besides its text.
+const ENTRY_BYTES: usize = 80;
 const HEADER_BYTES: usize = 8;
 
 /// The place of a word in its document, counted from 1, and its weight from 0 for D to 3 for A.
@@ -184,6 +189,7 @@ pub struct VectorBuilder {
     positions_max: usize,
     /// At most the size of the value.
     size: usize,
+    memory: Reservation,
 }
 
 impl Default for VectorBuilder {
@@ -195,7 +201,7 @@ impl Default for VectorBuilder {
 impl VectorBuilder {
     /// A builder that keeps so many of the first positions of each lexeme.
     pub fn keeping(positions_max: usize) -> VectorBuilder {
-        VectorBuilder { lexemes: BTreeMap::new(), positions_max, size: 0 }
+        VectorBuilder { lexemes: BTreeMap::new(), positions_max, size: 0, memory: Reservation::default() }
     }
 
     /// Of equal places, the greater weight stays. The text has no zero byte.
@@ -203,6 +209,7 @@ impl VectorBuilder {
         fiber::charge(200 + text.len());
         let Some(positions) = self.lexemes.get_mut(text) else {
             check_lexeme(text)?;
+            self.memory.grow(ENTRY_BYTES + text.len())?;
             self.size += text.len() + 4 * usize::from(position.is_some());
             self.lexemes.insert(text.into(), position.into_iter().collect());
             return check_size(self.size);

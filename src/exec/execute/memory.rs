@@ -15,6 +15,7 @@
 use crate::{
     base::{
         limits::{BATCH_BYTES, FRAGMENT_WINDOW_BYTES, OPERATOR_BYTES_MIN, SHORT_BATCH_BYTES},
+        reservation::{self, Account},
         sqlstate::SqlState,
     },
     error::{Error, Result},
@@ -46,6 +47,12 @@ impl Budget {
     /// For executors that are alone.
     pub fn unlimited() -> Budget {
         Budget::new(usize::MAX)
+    }
+
+    /// Makes the functions that run on this thread charge their [reservations](reservation) to this budget.
+    pub fn install(&self) {
+        let account: Rc<dyn Account> = self.0.clone();
+        reservation::install(Rc::downgrade(&account));
     }
 
     /// Bytes held now.
@@ -116,17 +123,30 @@ impl Budget {
     }
 
     fn remove(&self, bytes: usize) {
-        self.0.used.set(self.used().saturating_sub(bytes));
+        self.0.release(bytes);
     }
 
     /// 53200 when more is held than there is.
     pub fn check(&self) -> Result<()> {
-        if self.used() <= self.0.limit {
+        self.0.charge(0)
+    }
+}
+
+impl Account for Shared {
+    #[inline]
+    fn charge(&self, bytes: usize) -> Result<()> {
+        self.used.set(self.used.get().saturating_add(bytes));
+        if self.used.get() <= self.limit {
             return Ok(());
         }
         Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
-            .with_detail(format!("All statements of a core together may hold {} bytes.", self.0.limit))
+            .with_detail(format!("All statements of a core together may hold {} bytes.", self.limit))
             .with_hint("Run fewer statements at the same time, or give the node more memory (--memory)."))
+    }
+
+    #[inline]
+    fn release(&self, bytes: usize) {
+        self.used.set(self.used.get().saturating_sub(bytes));
     }
 }
 

@@ -167,6 +167,7 @@ impl Shard {
             };
             let tablets = TabletSet::open(env.clone(), storage).await?;
             let budget = Budget::new(options.statements_bytes_max);
+            budget.install();
             let scratch = Scratch::open(env.clone(), options.temporary_folder, budget).await?;
             // A member gets its topology in `join`.
             let mut topology =

@@ -4,6 +4,7 @@ use super::Piece;
 use crate::{
     base::{
         fiber,
+        reservation::Reservation,
         search::{
             Node, Query, Term,
             matching::{Occurrences, Spans, matches, spans},
@@ -20,16 +21,18 @@ const PLACES_MAX: usize = 1 << 22;
 /// The matches among a range of pieces.
 #[derive(Clone, Copy)]
 struct Stretch<'p> {
-    /// For each node of the query, the indexes and places of the pieces that match it.
-    by_term: &'p [Vec<(usize, u32)>],
+    pieces: &'p [Piece],
+    /// For each node of the query, the indexes of the pieces that match it.
+    by_term: &'p [Vec<u32>],
     first: usize,
     last: usize,
 }
 
 impl Stretch<'_> {
-    fn of_term(&self, index: usize) -> &[(usize, u32)] {
+    fn of_term(&self, index: usize) -> &[u32] {
         let all = &self.by_term[index];
-        &all[all.partition_point(|(at, _)| *at < self.first)..all.partition_point(|(at, _)| *at <= self.last)]
+        &all[all.partition_point(|at| (*at as usize) < self.first)
+            ..all.partition_point(|at| (*at as usize) <= self.last)]
     }
 }
 
@@ -39,15 +42,16 @@ impl Occurrences for Stretch<'_> {
     }
 
     fn places(&self, index: usize, _: &Term<'_>) -> Option<Vec<u32>> {
-        let mut places: Vec<u32> = self.of_term(index).iter().map(|(_, place)| *place).collect();
+        let mut places: Vec<u32> =
+            self.of_term(index).iter().map(|at| u32::from(self.pieces[*at as usize].place)).collect();
         fiber::charge(places.len());
         places.dedup();
         Some(places)
     }
 }
 
-/// The lists of which a cover needs one span each; `None` if the node does not match. `room` is the places left to use.
-fn requirements(query: &Query<'_>, at: usize, document: Stretch<'_>, room: &mut usize) -> Result<Option<Vec<Spans>>> {
+/// The lists of which a cover needs one span each; `None` if the node does not match.
+fn requirements(query: &Query<'_>, at: usize, document: Stretch<'_>, room: &mut Room) -> Result<Option<Vec<Spans>>> {
     let mut operand = |at| fiber::recurse(|| requirements(query, at, document, room));
     Ok(match query.nodes()[at] {
         Node::Not(inner) => operand(inner)?.is_none().then(Vec::new),
@@ -61,29 +65,49 @@ fn requirements(query: &Query<'_>, at: usize, document: Stretch<'_>, room: &mut 
         Node::Binary(Operator::Or, left, right) => match (operand(left)?, operand(right)?) {
             (Some(left), Some(right)) if !left.is_empty() && !right.is_empty() => {
                 let pairs = left.iter().flat_map(|a| right.iter().map(move |b| (a, b)));
-                let either = pairs.map(|(a, b)| {
-                    take_room(room, a.ends.len() + b.ends.len())?;
-                    Ok(Spans { width: a.width.max(b.width), ..a.clone().union(b.clone()) })
-                });
+                let either =
+                    pairs.map(|(a, b)| room.take(Spans { width: a.width.max(b.width), ..a.clone().union(b.clone()) }));
                 let either = either.collect::<Result<_>>()?;
-                *room += left.iter().chain(&right).map(|it| it.ends.len()).sum::<usize>();
+                left.iter().chain(&right).for_each(|list| room.release(list));
                 Some(either)
             }
             (Some(left), Some(right)) if left.is_empty() => Some(right),
             (left, right) => left.or(right),
         },
-        _ => match spans(query, at, &document).filter(Spans::is_match) {
-            Some(found) if !found.is_negated => take_room(room, found.ends.len()).map(|()| Some(vec![found]))?,
+        _ => match spans(query, at, &document, &mut room.memory)?.filter(Spans::is_match) {
+            Some(found) if !found.is_negated => Some(vec![room.take(found)?]),
             found => found.map(|_| Vec::new()),
         },
     })
 }
 
-fn take_room(room: &mut usize, places: usize) -> Result<()> {
-    // A list takes the memory of several places itself.
-    let left = room.checked_sub(places + 16);
-    *room = left.ok_or_else(|| too_large("tsquery is too complex for a headline", "Use fewer alternatives."))?;
-    Ok(())
+/// Bounds the requirements of a query.
+struct Room {
+    places_left: usize,
+    memory: Reservation,
+}
+
+impl Room {
+    fn take(&mut self, list: Spans) -> Result<Spans> {
+        // A list takes the memory of several places itself.
+        let left = self.places_left.checked_sub(list.ends.len() + 16);
+        self.places_left =
+            left.ok_or_else(|| too_large("tsquery is too complex for a headline", "Use fewer alternatives."))?;
+        self.memory.grow(list.bytes())?;
+        Ok(list)
+    }
+
+    fn release(&mut self, list: &Spans) {
+        self.places_left += list.ends.len();
+        self.memory.shrink(list.bytes());
+    }
+}
+
+/// The first and last matching piece at one place of the document.
+struct PlaceMatches {
+    place: u32,
+    first: usize,
+    last: usize,
 }
 
 /// The first and last place of the earliest stretch from `from` on that has a span of each list.
@@ -99,26 +123,30 @@ fn next_candidate(required: &[Spans], from: u32) -> Option<(u32, u32)> {
 }
 
 /// The first and last piece of each cover.
-pub(super) fn find(pieces: &[Piece], query: &Query<'_>) -> Result<Vec<(usize, usize)>> {
-    let (mut by_term, mut matching) = (vec![Vec::new(); query.nodes().len()], Vec::new());
+pub(super) fn find(pieces: &[Piece], query: &Query<'_>, memory: &mut Reservation) -> Result<Vec<(usize, usize)>> {
+    let (mut by_term, mut matching) = (vec![Vec::new(); query.nodes().len()], Vec::<PlaceMatches>::new());
     for (at, piece) in pieces.iter().enumerate() {
-        if let Some(term) = piece.term {
-            by_term[usize::from(term)].push((at, u32::from(piece.place)));
-            matching.push((at, u32::from(piece.place)));
+        fiber::charge(5);
+        let (Some(term), place) = (piece.term, u32::from(piece.place)) else { continue };
+        memory.push(&mut by_term[usize::from(term)], at as u32)?;
+        match matching.last_mut() {
+            Some(same) if same.place == place => same.last = at,
+            _ => memory.push(&mut matching, PlaceMatches { place, first: at, last: at })?,
         }
     }
-    let (whole, mut room) = (Stretch { by_term: &by_term, first: 0, last: pieces.len() }, PLACES_MAX);
+    let whole = Stretch { pieces, by_term: &by_term, first: 0, last: pieces.len() };
+    let mut room = Room { places_left: PLACES_MAX, memory: Reservation::default() };
     let required = query.root().map(|root| requirements(query, root, whole, &mut room)).transpose()?;
     let (required, mut covers, mut from) = (required.flatten().unwrap_or_default(), Vec::new(), 0);
     while let Some((start, end)) = next_candidate(&required, from) {
         from = start + 1;
-        let later = &matching[matching.partition_point(|(_, place)| *place < start)..];
-        let within = &later[..later.partition_point(|(_, place)| *place <= end)];
+        let later = &matching[matching.partition_point(|it| it.place < start)..];
+        let within = &later[..later.partition_point(|it| it.place <= end)];
         // The lists know nothing of negations.
-        if let Some((&(first, _), &(last, _))) = within.first().zip(within.last())
-            && matches(query, &Stretch { first, last, ..whole })
+        if let Some((&PlaceMatches { first, .. }, &PlaceMatches { last, .. })) = within.first().zip(within.last())
+            && matches(query, &Stretch { first, last, ..whole })?
         {
-            covers.push((first, last));
+            memory.push(&mut covers, (first, last))?;
         }
     }
     Ok(covers)

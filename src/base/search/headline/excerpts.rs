@@ -1,7 +1,10 @@
 //! Chooses the pieces of a headline around the covers.
 
 use super::{Options, Piece};
-use crate::base::fiber;
+use crate::{
+    base::{fiber, reservation::Reservation},
+    error::Result,
+};
 use std::cmp::Reverse;
 
 /// A range of pieces, with the words and the matches in it.
@@ -51,7 +54,12 @@ impl Excerpt {
 }
 
 /// Sets `is_shown`. Without a cover, the headline is the start of the document.
-pub(super) fn choose(pieces: &mut [Piece], covers: &[(usize, usize)], options: &Options) {
+pub(super) fn choose(
+    pieces: &mut [Piece],
+    covers: &[(usize, usize)],
+    options: &Options,
+    memory: &mut Reservation,
+) -> Result<()> {
     if covers.is_empty() || options.max_fragments < 0 {
         let mut words = 0;
         for piece in pieces {
@@ -59,7 +67,7 @@ pub(super) fn choose(pieces: &mut [Piece], covers: &[(usize, usize)], options: &
             words += piece.words();
         }
     } else if options.max_fragments > 0 {
-        show_fragments(pieces, covers, options);
+        show_fragments(pieces, covers, options, memory)?;
     } else {
         let scored = covers.iter().map(|&cover| {
             let excerpt = around(pieces, cover, options);
@@ -69,6 +77,7 @@ pub(super) fn choose(pieces: &mut [Piece], covers: &[(usize, usize)], options: &
             best.show(pieces);
         }
     }
+    Ok(())
 }
 
 /// The single excerpt for a cover. It grows to the right first, until it is long enough and ends well.
@@ -102,7 +111,13 @@ fn around(pieces: &[Piece], cover: (usize, usize), options: &Options) -> Excerpt
 }
 
 /// Cuts a cover into fragments that start and end with matches.
-fn cut(pieces: &[Piece], (mut first, last): (usize, usize), options: &Options, fragments: &mut Vec<Excerpt>) {
+fn cut(
+    pieces: &[Piece],
+    (mut first, last): (usize, usize),
+    options: &Options,
+    fragments: &mut Vec<Excerpt>,
+    memory: &mut Reservation,
+) -> Result<()> {
     while first <= last {
         first = (first..last).find(|at| pieces[*at].is_match()).unwrap_or(last);
         let mut fragment = Excerpt::within(pieces, (first, last), options);
@@ -115,19 +130,27 @@ fn cut(pieces: &[Piece], (mut first, last): (usize, usize), options: &Options, f
         } else {
             fragment.last = last;
         }
-        fragments.push(fragment);
+        memory.push(fragments, fragment)?;
         first = fragment.last + 1;
     }
+    Ok(())
 }
 
 /// Shows the fragments with the most matches and, among those, the fewest words.
-fn show_fragments(pieces: &mut [Piece], covers: &[(usize, usize)], options: &Options) {
+fn show_fragments(
+    pieces: &mut [Piece],
+    covers: &[(usize, usize)],
+    options: &Options,
+    memory: &mut Reservation,
+) -> Result<()> {
     let mut fragments = Vec::new();
     for cover in covers {
         if fragments.len() < super::PIECES_MAX {
-            cut(pieces, *cover, options, &mut fragments);
+            cut(pieces, *cover, options, &mut fragments, memory)?;
         }
     }
+    // The buffer of the stable sort.
+    memory.grow(size_of_val(fragments.as_slice()))?;
     fragments.sort_by_key(|fragment| {
         fiber::charge(5);
         (Reverse(fragment.matches), fragment.words)
@@ -142,6 +165,7 @@ fn show_fragments(pieces: &mut [Piece], covers: &[(usize, usize)], options: &Opt
             shown.push(fragment);
         }
     }
+    Ok(())
 }
 
 /// Adds words on both sides, up to the longest excerpt or to another fragment.

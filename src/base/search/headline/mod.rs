@@ -13,18 +13,18 @@ use super::{
     too_large,
 };
 use crate::{
-    base::{fiber, limits::ROW_BYTES_MAX},
+    base::{fiber, limits::ROW_BYTES_MAX, reservation::Reservation},
     error::Result,
 };
 
-/// Bounds the memory of a call to about 50 MB.
+/// They take 32 MiB.
 const PIECES_MAX: usize = 1 << 21;
 
 /// A token of the document. One that matches several terms is there once for each, and counts as that many words.
 #[derive(Clone, Copy)]
 struct Piece {
     start: u32,
-    length: u32,
+    length: u16,
     kind: Kind,
     /// Its place, if it has a lexeme.
     place: u16,
@@ -53,40 +53,49 @@ impl Piece {
     }
 }
 
-fn pieces(configuration: &Configuration, text: &str, query: &Query<'_>) -> Result<Vec<Piece>> {
+fn pieces(
+    configuration: &Configuration,
+    text: &str,
+    query: &Query<'_>,
+    memory: &mut Reservation,
+) -> Result<Vec<Piece>> {
     let (mut pieces, mut places) = (Vec::new(), 0);
-    for (kind, start, token) in Tokens::new(text).filter(|(_, _, token)| token.len() <= LEXEME_BYTES_MAX) {
-        let (reading, before) = (configuration.read(kind, token)?, pieces.len());
-        places += usize::from(!matches!(reading, Reading::Skipped));
-        let (start, length, place) = (start as u32, token.len() as u32, Position::new(places, 0).place);
-        let piece = Piece { start, length, kind, place, term: None, is_repeated: false, is_shown: false };
-        if let Reading::Lexeme(lexeme) = reading {
-            fiber::charge(5 * query.nodes().len());
-            let terms = query.terms().rev().filter(|(_, term)| term.covers(&lexeme)).enumerate();
-            pieces.extend(terms.map(|(number, (at, _))| Piece {
-                term: Some(at as u16),
-                is_repeated: number > 0,
-                ..piece
-            }));
-        }
-        pieces.extend((pieces.len() == before).then_some(piece));
-        if pieces.len() > PIECES_MAX {
+    let mut add = |piece: Piece| {
+        if pieces.len() == PIECES_MAX {
             return Err(too_large(
                 "document is too long for a headline",
                 "Pass a part of it, for example with left().",
             ));
+        }
+        memory.push(&mut pieces, piece)
+    };
+    for (kind, start, token) in Tokens::new(text).filter(|(_, _, token)| token.len() <= LEXEME_BYTES_MAX) {
+        let (reading, mut is_added) = (configuration.read(kind, token)?, false);
+        places += usize::from(!matches!(reading, Reading::Skipped));
+        let (start, length, place) = (start as u32, token.len() as u16, Position::new(places, 0).place);
+        let piece = Piece { start, length, kind, place, term: None, is_repeated: false, is_shown: false };
+        if let Reading::Lexeme(lexeme) = reading {
+            fiber::charge(5 * query.nodes().len());
+            for (at, _) in query.terms().rev().filter(|(_, term)| term.covers(&lexeme)) {
+                add(Piece { term: Some(at as u16), is_repeated: is_added, ..piece })?;
+                is_added = true;
+            }
+        }
+        if !is_added {
+            add(piece)?;
         }
     }
     Ok(pieces)
 }
 
 pub fn headline(configuration: &Configuration, text: &str, query: &Query<'_>, options: &Options) -> Result<String> {
-    let mut pieces = pieces(configuration, text, query)?;
+    let memory = &mut Reservation::default();
+    let mut pieces = pieces(configuration, text, query, memory)?;
     if options.highlights_all && options.max_fragments == 0 {
         pieces.iter_mut().for_each(|piece| piece.is_shown = true);
     } else {
-        let covers = covers::find(&pieces, query)?;
-        excerpts::choose(&mut pieces, &covers, options);
+        let covers = covers::find(&pieces, query, memory)?;
+        excerpts::choose(&mut pieces, &covers, options, memory)?;
     }
     let (mut out, mut has_fragment, mut is_in_fragment) = (String::new(), false, false);
     for piece in pieces.iter().filter(|piece| !piece.is_repeated) {
@@ -95,7 +104,7 @@ pub fn headline(configuration: &Configuration, text: &str, query: &Query<'_>, op
             if has_fragment && !is_in_fragment {
                 out.push_str(&options.delimiter);
             }
-            let token = &text[piece.start as usize..][..piece.length as usize];
+            let token = &text[piece.start as usize..][..usize::from(piece.length)];
             match piece.kind {
                 Kind::Tag if !options.highlights_all => out.push(' '),
                 kind if kind.has_parts() => {}

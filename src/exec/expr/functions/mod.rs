@@ -31,6 +31,7 @@ pub mod math;
 pub(crate) mod network;
 pub(crate) mod ordered_set;
 pub(crate) mod passwords;
+mod punctuation;
 pub mod quote;
 pub(crate) mod random;
 pub mod redundant_updates;

@@ -1,8 +1,8 @@
 //! The functions of the extensions `pg_trgm` and `unaccent`, which applications use for fuzzy search.
 
-use super::{Call, append, text};
+use super::{Call, append, punctuation, text};
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
+    base::{reservation::Reservation, sqlstate::SqlState, value::Value},
     error::{Error, Result},
     sql::{
         expr::{
@@ -26,7 +26,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
         .on_coordinator()
         .recent()
         .of_extension("pg_trgm"),
-    scalar("unaccent", &[TEXT], TEXT, |_, it| without_accents(text(it, 0)?).map(Value::text))
+    scalar("unaccent", &[TEXT], TEXT, |_, it| unaccented(text(it, 0)?).map(Value::text))
         .stable()
         .of_extension("unaccent"),
 ];
@@ -50,8 +50,15 @@ pub(super) fn word_trigrams(source: &str) -> Result<Vec<[char; 3]>> {
     Ok(trigram::trigrams(source).collect())
 }
 
+/// Reserves so many bytes for each trigram of the arguments. A text that is too long is refused before it takes any.
+pub(super) fn reserve_for_trigrams(arguments: &[Value], bytes: usize) -> Result<Reservation> {
+    let lengths = arguments.iter().filter_map(Value::as_text).map(str::len);
+    Reservation::of(bytes * lengths.filter(|length| *length <= trigram::TEXT_BYTES_MAX).sum::<usize>())
+}
+
 /// The share of all trigrams that both texts have.
 fn similarity(arguments: &[Value]) -> Result<f32> {
+    let _memory = reserve_for_trigrams(arguments, size_of::<[char; 3]>())?;
     let (left, right) = (trigrams(text(arguments, 0)?)?, trigrams(text(arguments, 1)?)?);
     let common = left.iter().filter(|trigram| right.binary_search(trigram).is_ok()).count();
     Ok(common as f32 / (left.len() + right.len() - common).max(1) as f32)
@@ -86,6 +93,11 @@ pub(crate) fn threshold_of(operator: &str, context: &crate::sql::expr::Context) 
         let message = format!("invalid value for parameter \"{setting}\": \"{value}\"");
         Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Set it to a number from 0 to 1.")
     })
+}
+
+/// The function `unaccent`. Configurations apply only [`without_accents`], which their stored vectors were made with.
+pub(super) fn unaccented(source: &str) -> Result<String> {
+    without_accents(&punctuation::to_ascii(source)?)
 }
 
 /// Latin letters that Unicode does not decompose.

@@ -2,7 +2,7 @@
 
 use super::{
     Call, text,
-    text_search::{threshold_of, trigrams, word_trigrams},
+    text_search::{reserve_for_trigrams, threshold_of, trigrams, word_trigrams},
 };
 use crate::{
     base::{fiber, value::Value},
@@ -83,6 +83,7 @@ fn occurrences(searched: &str, wanted: &[[char; 3]], extent: Extent) -> Result<V
 /// The greatest similarity between the argument at `pattern` and an extent of the other one. As in PostgreSQL the search is greedy:
 /// the start of the extent only moves forward.
 fn similarity(arguments: &[Value], pattern: usize, extent: Extent) -> Result<f32> {
+    let _memory = reserve_for_trigrams(arguments, size_of::<Occurrence>() + size_of::<Option<usize>>())?;
     let wanted = trigrams(text(arguments, pattern)?)?;
     let all = occurrences(text(arguments, 1 - pattern)?, &wanted, extent)?;
     let score = |counts: Counts| counts.wanted as f32 / (wanted.len() + counts.all - counts.wanted).max(1) as f32;

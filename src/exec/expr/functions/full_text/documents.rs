@@ -8,19 +8,25 @@ use crate::{
         features::Feature,
         search::{
             Configuration, Vector,
-            configuration::{Document, Syntax},
+            configuration::{Document, Filter, Syntax},
             headline::{self, Options},
             matching::matches,
-            tokens::{KINDS, PARSER_OID, Tokens},
+            tokens::{KINDS, PARSER_OID, owned_tokens},
         },
         sqlstate::SqlState,
         types::{DataType, TypeKind},
-        value::{ArrayBuilder, Value},
+        value::Value,
     },
-    catalog::text_search::{self, UNACCENT},
+    catalog::{
+        Catalog,
+        text_search::{self, UNACCENT},
+    },
     error::{Error, Result},
     sql::expr::{
-        functions::{Call, integer, rows_of, text, text_search::without_accents},
+        functions::{
+            Call, integer, rows_of, text,
+            text_search::{unaccented, without_accents},
+        },
         kinds::{BOOL, INT4, OID, TEXT, TEXT_ARRAY},
         registry::{Entry, Rows, TableKernel, table},
         resolve::Slot,
@@ -136,7 +142,7 @@ fn text_matches(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         Some(Value::Text(words)) => configuration.query(words, Syntax::Words)?,
         _ => query(arguments, 1)?,
     };
-    Ok(Value::Bool(matches(&search, &Vector::new(&vector_of(&configuration, text(arguments, 0)?)?))))
+    Ok(Value::Bool(matches(&search, &Vector::new(&vector_of(&configuration, text(arguments, 0)?)?))?))
 }
 
 fn headline(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -150,11 +156,14 @@ fn headline(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }))
 }
 
-/// `unaccent` gives NULL for a word that it leaves alone.
 fn lexize(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (catalog, oid, word) = (&call.context.session.catalog, integer(arguments, 0)? as u32, text(arguments, 1)?);
+    lexemes_of(&call.context.session.catalog, integer(arguments, 0)? as u32, text(arguments, 1)?, unaccented)
+}
+
+/// The dictionary `unaccent` applies `filter`, and gives NULL for a word that it leaves alone.
+fn lexemes_of(catalog: &Catalog, oid: u32, word: &str, filter: Filter) -> Result<Value> {
     if text_search::unaccent(catalog, oid).is_some() {
-        let plain = without_accents(word)?;
+        let plain = filter(word)?;
         return Ok(if plain == word { Value::Null } else { Value::array(vec![Value::text(plain)]) });
     }
     let dictionary = text_search::dictionary(catalog, oid).ok_or_else(|| undefined("dictionary", oid))?;
@@ -166,7 +175,7 @@ fn unaccent(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "this dictionary does not remove accents")
             .with_hint("Pass the dictionary unaccent, or only the text."));
     }
-    without_accents(text(arguments, 1)?).map(Value::text)
+    unaccented(text(arguments, 1)?).map(Value::text)
 }
 
 /// Shows the first dictionary that knows each token.
@@ -174,21 +183,22 @@ fn debug(call: &Call<'_>, arguments: &[Value]) -> Result<Rows> {
     let (oid, arguments) = split(call, arguments)?;
     let mappings =
         text_search::mappings(&call.context.session.catalog, oid).ok_or_else(|| undefined("configuration", oid))?;
-    let rows = Tokens::new(text(arguments, 0)?).map(|(kind, _, token)| {
+    let catalog = call.context.session.catalog.clone();
+    let rows = owned_tokens(text(arguments, 0)?.into()).map(move |(kind, token)| -> Result<Value> {
         let ((_, alias, description), dictionaries) = (KINDS[kind.index()], &mappings[kind.index()]);
         let mut found = [Value::Null, Value::Null];
         for &oid in dictionaries {
-            let lexemes = lexize(call, &[Value::Oid(oid), Value::text(token)])?;
+            let lexemes = lexemes_of(&catalog, oid, &token, without_accents)?;
             if !lexemes.is_null() {
                 found = [Value::Oid(oid), lexemes];
                 break;
             }
         }
         let dictionaries = Value::array(dictionaries.iter().copied().map(Value::Oid).collect());
-        let texts = [alias, description, token].map(Value::text);
+        let texts = [alias, description, &*token].map(Value::text);
         Ok(Value::Record(texts.into_iter().chain([dictionaries]).chain(found).collect()))
     });
-    ArrayBuilder::collect(rows).map(rows_of)
+    Ok(Box::new(rows))
 }
 
 fn check_parser(parser: &Value) -> Result<()> {
@@ -206,9 +216,8 @@ fn check_parser(parser: &Value) -> Result<()> {
 
 fn parse(_: &Call<'_>, arguments: &[Value]) -> Result<Rows> {
     check_parser(&arguments[0])?;
-    let tokens = Tokens::new(text(arguments, 1)?);
-    let rows = tokens.map(|(kind, _, token)| Ok(Value::Record([Value::Int4(kind as i32), Value::text(token)].into())));
-    ArrayBuilder::collect(rows).map(rows_of)
+    let tokens = owned_tokens(text(arguments, 1)?.into());
+    Ok(Box::new(tokens.map(|(kind, token)| Ok(Value::Record([Value::Int4(kind as i32), Value::Text(token)].into())))))
 }
 
 fn token_types(_: &Call<'_>, arguments: &[Value]) -> Result<Rows> {

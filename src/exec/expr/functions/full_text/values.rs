@@ -75,7 +75,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
 ];
 
 fn is_match(arguments: &[Value], document: usize, search: usize) -> Result<Value> {
-    Ok(Value::Bool(matches(&query(arguments, search)?, &vector(arguments, document)?)))
+    Ok(Value::Bool(matches(&query(arguments, search)?, &vector(arguments, document)?)?))
 }
 
 fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
