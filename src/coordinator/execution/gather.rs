@@ -47,7 +47,7 @@ use crate::{
         plan::{Gather, Node, Targets, exchange::has_exchange},
         routing::{self, OrderedTargets, Target},
     },
-    txn::{ReadView, Snapshot, is_moved},
+    txn::{ReadView, Snapshot, is_misrouted},
 };
 use std::{collections::VecDeque, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
@@ -75,7 +75,7 @@ pub struct Query {
     pub(super) visibility: QueryVisibility,
     started: bool,
     pub in_background: bool,
-    /// No transaction will repeat its reads, so it may send them to other tablets than it has recorded (`reroute.rs`).
+    /// No transaction needs to repeat its reads, so it may send them to other tablets than it has recorded (`reroute.rs`).
     pub follows_moves: bool,
     /// Its short scans may do without fragments.
     pub(super) reads_directly: bool,
@@ -233,10 +233,11 @@ impl Query {
         if !self.list_reads(&mut |tablet, read| reads.add(tablet, read)) {
             reads.give_up();
         }
-        if self
-            .feeds
-            .iter()
-            .any(|feed| matches!(feed, Feed::Subquery(_) | Feed::Inner(_) | Feed::Staged(_) | Feed::Rounds(_)))
+        if self.follows_moves
+            || self
+                .feeds
+                .iter()
+                .any(|feed| matches!(feed, Feed::Subquery(_) | Feed::Inner(_) | Feed::Staged(_) | Feed::Rounds(_)))
         {
             self.recorder = Some(reads.inner_reads());
         }
@@ -330,7 +331,7 @@ impl Query {
         loop {
             let (starter, feeds, fragments) = self.exchanges(core);
             let error = match feeds[source].next(&starter, fragments.get_mut(source)).await {
-                Err(error) if is_moved(&error) => error,
+                Err(error) if is_misrouted(&error) => error,
                 batch => return batch,
             };
             let Source::Gather(gather) = &self.executor.sources()[source] else { return Err(error) };
@@ -338,6 +339,7 @@ impl Query {
             let (starter, feeds, _) = self.exchanges(core);
             boxed(reroute(&starter, (&gather, &mut feeds[source]), &mut searches, error)).await?;
             self.searches = searches;
+            self.recorder.iter().for_each(InnerReads::give_up);
             self.start(source..source + 1, core).await?;
         }
     }

@@ -378,6 +378,7 @@ impl Execution<'_> {
             }
         }
         query.visibility = visibility::QueryVisibility::of(self);
+        query.follows_moves = reroute::is_allowed(self.connection, &view);
         query.followers = followers::Followers::of(self);
         query.reads_directly = !query.is_watched() && query.followers.is_none() && read::may_read_directly(self, &view);
         (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());

@@ -1,4 +1,4 @@
-//! Sends a fragment to other tablets when its own has refused it, because a partition moved about the time of the snapshot.
+//! Sends a fragment to other tablets when its own has refused it, because a partition has moved since the snapshot or just before.
 //!
 //! A tablet refuses before it gives any row. Other fragments may have given theirs to the client already, so the query cannot start
 //! again, and goes on at its snapshot (`fragment/moves.rs`).
@@ -9,18 +9,65 @@ use super::{
 };
 use crate::{
     base::ids::KeyspaceId,
-    catalog::Keyspace,
+    catalog::{self, Keyspace, Table},
+    coordinator::state::connection::Connection,
     error::{Error, Result},
     fragment::{FragmentStream, moves::MapSearch},
+    kv::{Level, history},
     sql::{
         plan::{Gather, Targets, table_of},
         routing::{self, OrderedTargets, Target},
     },
+    txn::ReadView,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Those of one query.
-pub(super) type MapSearches = BTreeMap<KeyspaceId, MapSearch>;
+pub(super) type MapSearches = BTreeMap<KeyspaceId, MapSource>;
+
+/// Where the partition map of a snapshot comes from.
+pub(super) enum MapSource {
+    /// The few maps that this core remembers.
+    Recent(MapSearch),
+    /// The stored catalog at the snapshot, after those have failed.
+    Stored(Option<Arc<Keyspace>>),
+}
+
+/// Whether the queries of a transaction follow moved rows. Its snapshot can then no longer move, which only a writer depends on.
+pub(super) fn is_allowed(connection: &Connection, view: &ReadView) -> bool {
+    connection.settings.is_read_only()
+        && view.transaction.is_none()
+        && connection.settings.level() != Level::Serializable
+}
+
+/// A partition map that would not have led to a refusal.
+async fn other_map(
+    starter: &FragmentStarter<'_>,
+    table: &Table,
+    refused: &Target,
+    searches: &mut MapSearches,
+) -> Option<Arc<Keyspace>> {
+    let (shard, id) = (starter.shard, table.keyspace);
+    let differs = |map: &Keyspace| !map.owned_by(refused.tablet).covers(&refused.positions);
+    shard.control().try_refresh_catalog().await;
+    if table.is_multi() {
+        // Its rows have no snapshot, and are read where they are now.
+        return shard.router().catalog().keyspace(id).filter(|map| differs(map)).cloned();
+    }
+    let source = searches.entry(id).or_insert_with(|| MapSource::Recent(MapSearch::default()));
+    let stored = match source {
+        MapSource::Stored(map) => map.clone(),
+        MapSource::Recent(search) => {
+            if let Some(map) = search.next(shard.router(), id, differs).await {
+                return Some(map);
+            }
+            let rows = history::catalog_rows(shard.kv(), starter.view.snapshot).await;
+            rows.and_then(catalog::from_rows).ok()?.keyspace(id).cloned()
+        }
+    };
+    *source = MapSource::Stored(stored.clone());
+    stored.filter(|map| differs(map))
+}
 
 impl Iterator for Later {
     type Item = Target;
@@ -58,10 +105,7 @@ pub(super) async fn reroute(
         _ => None,
     };
     let (Some(refused), Some(table)) = (refused, table_of(&gather.input)) else { return Err(refusal) };
-    starter.shard.control().try_refresh_catalog().await;
-    let differs = |map: &Keyspace| !map.owned_by(refused.tablet).covers(&refused.positions);
-    let search = searches.entry(table.keyspace).or_default();
-    let map = search.next(starter.shard.router(), table.keyspace, differs).await.ok_or(refusal)?;
+    let map = other_map(starter, table, &refused, searches).await.ok_or(refusal)?;
     let all = match &gather.targets {
         Targets::InOrder { pruning, reverse } => OrderedTargets::new(pruning, *reverse, map, starter.context).collect(),
         _ => routing::targets(gather, &map, starter.context)?,

@@ -26,7 +26,7 @@ use crate::{
         plan::{Node, first_rows},
         routing::Target,
     },
-    txn::{ReadView, is_moved},
+    txn::{ReadView, is_misrouted},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -101,21 +101,23 @@ impl FragmentStarter<'_> {
         };
         let kept = (self.follows_moves && self.followers.is_none()).then(|| Box::new(target.clone()));
         let request = self.request(plan, view, target.positions);
-        if !is_multi(plan) {
-            let stream = match self.shard.fragments().start(tablet, request).await {
-                Err(error) if kept.is_some() && is_moved(&error) => {
-                    FragmentStream::refused(error, self.context.clone())
-                }
-                stream => stream?,
-            };
-            return Ok(stream.with_target(kept));
-        }
-        // Boxed: every fragment would have to have room for it.
-        boxed(async {
-            let seat = self.scanned.choose(self.shard, self.access, plan, target.tablet).await?;
-            self.shard.fragments().start_at(seat, target.tablet, request).await
-        })
-        .await
+        let started = if is_multi(plan) {
+            // Boxed: every fragment would have to have room for it.
+            boxed(async {
+                let seat = self.scanned.choose(self.shard, self.access, plan, target.tablet).await?;
+                self.shard.fragments().start_at(seat, target.tablet, request).await
+            })
+            .await
+        } else {
+            self.shard.fragments().start(tablet, request).await
+        };
+        let stream = match started {
+            Err(error) if kept.is_some() && is_misrouted(&error) => {
+                FragmentStream::refused(error, self.context.clone())
+            }
+            stream => stream?,
+        };
+        Ok(stream.with_target(kept))
     }
 }
 

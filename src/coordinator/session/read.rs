@@ -46,7 +46,7 @@ pub(super) async fn attempt_read(
     session.run = match rows {
         ReadRows::Complete(batch) => few_rows(session, batch)?,
         ReadRows::Streamed(mut query) => {
-            query.follows_moves = restarts;
+            query.follows_moves |= restarts;
             if !restarts && session.connection.core.shard.router().has_other_nodes() {
                 reads_ahead = true;
                 // A portal may stay suspended for longer than a statement may take.

@@ -34,7 +34,7 @@ use crate::{
         plan::{Node, expressions::is_volatile},
         routing::Target,
     },
-    txn::is_moved,
+    txn::is_misrouted,
 };
 use std::{
     collections::VecDeque,
@@ -304,7 +304,7 @@ impl FragmentStream {
                     let rerun =
                         self.rerun.as_ref().ok_or_else(|| Error::internal("a lost fragment cannot be run again"))?;
                     self.source = match boxed(rerun.start()).await {
-                        Err(error) if is_moved(&error) => Source::Refused(error),
+                        Err(error) if is_misrouted(&error) => Source::Refused(error),
                         source => source?,
                     };
                     continue;
@@ -369,7 +369,7 @@ impl FragmentStream {
             }
             Source::Local(_) | Source::Lost | Source::Ready(..) | Source::Refused(_) | Source::Ended => None,
         };
-        let is_refusal = |error: &Error| self.target.is_some() && is_moved(error);
+        let is_refusal = |error: &Error| self.target.is_some() && is_misrouted(error);
         error.filter(|error| !is_refusal(error) && !self.rerun.as_ref().is_some_and(|rerun| rerun.may_follow(error)))
     }
 
@@ -404,7 +404,7 @@ impl FragmentStream {
             }
             (Next::End(end), _) => {
                 self.source = Source::Ended;
-                self.target.take_if(|_| !end.as_ref().is_err_and(is_moved));
+                self.target.take_if(|_| !end.as_ref().is_err_and(is_misrouted));
                 self.summary = *end?;
                 self.context.add_setting_changes(mem::take(&mut self.summary.setting_changes));
                 Ok(None)

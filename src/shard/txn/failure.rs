@@ -173,6 +173,14 @@ pub fn is_moved(error: &Error) -> bool {
     error.is_stale_snapshot() && error.message() == MOVED
 }
 
+/// The message of a multi-leader replica that is asked for rows which it no longer owns.
+pub const RECORDS_MOVED: &str = "rows have moved to another tablet";
+
+/// Whether a tablet of any replication mode has refused a read that another partition map would send elsewhere.
+pub fn is_misrouted(error: &Error) -> bool {
+    is_moved(error) || error.is_stale_snapshot() && error.message() == RECORDS_MOVED
+}
+
 /// Whether an error comes from [`interrupted`].
 pub fn is_interrupted(error: &Error) -> bool {
     error.state() == SqlState::SERIALIZATION_FAILURE && error.not_owner().is_some()

@@ -110,7 +110,7 @@ pub use commit::Whole;
 #[doc(hidden)]
 pub use controls::Broken;
 pub use drain::Drain;
-pub use failure::{Failure, interrupted, is_interrupted, is_moved, stale_snapshot};
+pub use failure::{Failure, RECORDS_MOVED, interrupted, is_interrupted, is_misrouted, is_moved, stale_snapshot};
 pub use fence::Waiting;
 pub use follower::Follower;
 pub use guard::Writers;

@@ -59,3 +59,36 @@ fn a_query_goes_on_at_its_snapshot_when_partitions_have_moved() {
         });
     }
 }
+
+#[test]
+fn a_read_only_transaction_outlasts_more_moves_than_a_core_remembers() {
+    for shape in [Shape::Single { cores: 2 }, Shape::Cluster { nodes: 3, cores: 1 }] {
+        with_meter(shape, move |meter| async move {
+            let create = "CREATE TABLE t (k int PRIMARY KEY, v int) PARTITION BY RANGE (k)";
+            meter.setup(&[create, "INSERT INTO t SELECT n, 1 FROM generate_series(1, 50) n"]).await;
+            let (mut reader, query) = (meter.session(0, 0), "SELECT sum(v) FROM t");
+            let before = ask(&mut reader, &format!("BEGIN READ ONLY; {query}")).await.unwrap();
+            for pid in 0..40 {
+                let split = PartitionAction::Split { pid, key: Some((pid + 2).to_string()) };
+                meter.door(0, 0).coordinator.partitions().run(&TableName::table("t"), split, true).await.unwrap();
+            }
+            ask(&mut meter.session(0, 0), "UPDATE t SET v = 0").await.unwrap();
+            assert_eq!(ask(&mut reader, query).await.unwrap(), before, "{shape:?}");
+        });
+    }
+}
+
+#[test]
+fn a_scan_finds_multi_leader_rows_that_move_after_its_first_rows() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let create =
+            "CREATE TABLE t (k int PRIMARY KEY) PARTITION BY RANGE (k) WITH (replication = 'multi', bounds = '{10}')";
+        meter.setup(&[create, "INSERT INTO t SELECT generate_series(1, 30)"]).await;
+        let mut reader = meter.session(0, 0);
+        let expected = ask(&mut reader, "SELECT k FROM t ORDER BY k OFFSET 1").await.unwrap();
+        ask(&mut reader, "BEGIN READ ONLY; DECLARE c CURSOR FOR SELECT k FROM t ORDER BY k; FETCH c").await.unwrap();
+        let split = PartitionAction::Split { pid: 1, key: Some("20".into()) };
+        meter.door(0, 0).coordinator.partitions().run(&TableName::table("t"), split, true).await.unwrap();
+        assert_eq!(ask(&mut reader, "FETCH ALL c").await.unwrap(), expected.replace("SELECT", "FETCH"));
+    });
+}

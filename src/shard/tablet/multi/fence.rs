@@ -180,7 +180,7 @@ fn closed() -> Error {
 }
 
 fn moved() -> Error {
-    let error = Error::new(SqlState::SERIALIZATION_FAILURE, "rows have moved to another tablet");
+    let error = Error::new(SqlState::SERIALIZATION_FAILURE, crate::txn::RECORDS_MOVED);
     error.with_hint("Run the statement again.").with_stale_snapshot().with_stale_catalog()
 }
 
