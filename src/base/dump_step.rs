@@ -4,6 +4,8 @@
 pub const BEGIN_SIBLINGS: &str = "begin_siblings";
 /// The prepared statement that writes one sibling with that context.
 pub const ADD_SIBLING: &str = "add_sibling";
+/// What a warning begins with in the script, where it is a comment.
+pub const WARNING_PREFIX: &str = "-- Warning: ";
 
 /// What the client does with a step.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +19,7 @@ pub enum Action {
     /// The same for a type or schema. No lock keeps it from changing the text of values or the table that a name means,
     /// so the client checks at the end that the step is still the same. Its query is not run.
     PrintChecked,
-    /// Prints the statement that the query returns.
+    /// Prints the statement that the query returns. One with the [`WARNING_PREFIX`] is also shown.
     PrintResult,
     /// Prints the statement, and the COPY data of the query.
     Copy,

@@ -1,11 +1,13 @@
 //! `distdb dump`, restored by psql; and what pg_dump and other transaction blocks get from multi-leader tables.
 
 use crate::{
+    api::Api,
     cluster::{Plan, start_all},
     harness::{Folder, Node},
     plans::rows,
     shell::{Output, distdb, finish, url},
 };
+use serde_json::{Value, json};
 use std::{
     io::{Read, Seek, Write},
     process::{Command, Stdio},
@@ -43,6 +45,20 @@ fn done(output: Output) -> String {
 
 fn dump(node: &Node, flags: &[&str]) -> Output {
     distdb(&[&["dump", &url(node)], flags].concat(), b"")
+}
+
+/// Does something while the full pipe holds a dump within its first table, which must be large.
+fn dump_while(node: &Node, action: impl FnOnce()) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_distdb"));
+    let mut child = command.args(["dump", &url(node)]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    child.stdout.as_mut().unwrap().read_exact(&mut [0; 10_000]).unwrap();
+    action();
+    finish(child)
+}
+
+fn post(node: &Node, path: &str, body: Value) {
+    let (status, answer) = Api::new(node.http_port).call("POST", path, body);
+    assert_eq!(status, 200, "{path}: {answer}");
 }
 
 /// The database as other tools show it, in lines. Rows have no fixed order.
@@ -129,15 +145,7 @@ fn a_dump_reads_one_snapshot_and_notices_a_changed_type() {
     let schema = "CREATE TYPE age AS ENUM ('old'); CREATE TABLE wide AS SELECT repeat('x', 2000000);
         CREATE TABLE later (note text, age age); INSERT INTO later VALUES ('before', 'old')";
     done(psql(&node, schema));
-    let dump_during = |change: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_distdb"));
-        let mut child =
-            command.args(["dump", &url(&node)]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        // The full pipe stops it within the first table.
-        child.stdout.as_mut().unwrap().read_exact(&mut [0; 10_000]).unwrap();
-        done(psql(&node, change));
-        finish(child)
-    };
+    let dump_during = |change: &str| dump_while(&node, || drop(done(psql(&node, change))));
     assert!(done(dump_during("UPDATE later SET note = 'after'")).contains("before\told"));
     let failed = dump_during("ALTER TYPE age RENAME VALUE 'old' TO 'new'");
     assert!(failed.status == 1 && failed.err.contains("a type was changed"), "{}", failed.err);
@@ -145,6 +153,54 @@ fn a_dump_reads_one_snapshot_and_notices_a_changed_type() {
     done(psql(&node, "CREATE SCHEMA a; CREATE SCHEMA b; CREATE TABLE a.t (n int); CREATE TABLE b.t (n int)"));
     let failed = dump_during("ALTER SCHEMA a RENAME TO c; ALTER SCHEMA b RENAME TO a; ALTER SCHEMA c RENAME TO b");
     assert!(failed.status == 1 && failed.err.contains("a schema or a type was changed"), "{}", failed.err);
+}
+
+#[test]
+fn a_dump_goes_on_when_rows_move() {
+    let (folder, plan) = (Folder::new(), Plan::new());
+    let (single, nodes) = (folder.start(), start_all(&plan));
+    for node in [&single, &nodes[0]] {
+        let schema = "CREATE TABLE wide AS SELECT repeat('x', 2000000);
+            CREATE TABLE later (k int PRIMARY KEY, note text) PARTITION BY RANGE (k);
+            INSERT INTO later SELECT generate_series(1, 100), 'before'";
+        done(psql(node, schema));
+        let dumped = dump_while(node, || {
+            post(node, "/cluster/actions/split_partition?table=later&pid=0&split_key=50&wait=true", Value::Null);
+            done(psql(node, "UPDATE later SET note = 'after'"));
+        });
+        assert_eq!(done(dumped).matches("\tbefore\n").count(), 100);
+    }
+}
+
+#[test]
+fn a_leader_zone_that_the_target_lacks_is_restored_with_a_warning() {
+    let folders = [Folder::new(), Folder::new()];
+    let (source, target) = (folders[0].start_with(&["--zone", "a"]).unwrap(), folders[1].start());
+    let schema = "CREATE TABLE t (k int PRIMARY KEY) WITH (leader_zone = 'a'); INSERT INTO t VALUES (1)";
+    done(psql(&source, schema));
+    assert!(psql(&target, schema).err.contains("ERROR:  no node is in zone"));
+    let restored = psql(&target, &done(dump(&source, &[])));
+    assert!(restored.status == 0 && restored.err.contains("WARNING:  no node is in zone"), "{}", restored.err);
+    let shown = "SHOW CREATE TABLE t; TABLE t";
+    assert_eq!(done(psql(&target, shown)), done(psql(&source, shown)));
+}
+
+#[test]
+fn a_dump_warns_of_a_set_that_merges_have_taken_beyond_the_limit() {
+    let plan = Plan::new();
+    let nodes = start_all(&plan);
+    let options = "replication = 'multi', write_quorum = 'one', read_quorum = 'one'";
+    done(psql(&nodes[0], &format!("CREATE TABLE tags (k int PRIMARY KEY, s orset, few gset) WITH ({options})")));
+    post(&nodes[0], "/nodes/node1/replication", json!({ "paused": true }));
+    for (number, node) in nodes[..2].iter().enumerate() {
+        let elements = format!("array_agg('{number}:' || n) FROM generate_series(1, 5001) n");
+        done(psql(node, &format!("INSERT INTO tags (k, s) SELECT 1, {elements}")));
+    }
+    post(&nodes[0], "/nodes/node1/replication", json!({ "paused": false }));
+    let dumped = dump(&nodes[0], &[]);
+    let warning = "the restore will fail at public.tags, where a row has more than 10000 elements in s;";
+    assert!(dumped.err.contains(warning) && !dumped.err.contains("in few"), "{}", dumped.err);
+    assert!(done(dumped).contains(warning));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::pg::{Connection, Row, TargetArgs, literal};
 use crate::{
     Error, Result,
     base::{
-        dump_step::{Action, Step},
+        dump_step::{Action, Step, WARNING_PREFIX},
         sqlstate::SqlState,
     },
 };
@@ -92,7 +92,12 @@ fn write(connection: &mut Connection, listing: &str, script: &mut Script) -> Res
             Action::Warn => script.warn(&step.statement)?,
             Action::Print | Action::PrintChecked => script.statement(&step.statement)?,
             Action::PrintResult => {
-                connection.query(&step.query)?.iter().flatten().flatten().try_for_each(|it| script.statement(it))?;
+                for text in connection.query(&step.query)?.iter().flatten().flatten() {
+                    match text.strip_prefix(WARNING_PREFIX) {
+                        Some(warning) => script.warn(warning)?,
+                        None => script.statement(text)?,
+                    }
+                }
             }
             Action::Copy | Action::CopySiblings => rows::copy(connection, step, script)?,
         }

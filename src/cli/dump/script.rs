@@ -4,6 +4,7 @@
 
 use crate::{
     Error, Result,
+    base::dump_step::WARNING_PREFIX,
     cli::{complain, progress},
 };
 use indicatif::{ProgressBar, ProgressStyle};
@@ -102,7 +103,7 @@ impl Script {
         // A line break in a name would end the comment.
         let text = text.replace(char::is_control, " ");
         self.bar.suspend(|| complain(&format!("warning: {text}\n")));
-        self.write(format!("-- Warning: {text}\n"))
+        self.write(format!("{WARNING_PREFIX}{text}\n"))
     }
 
     /// Marks the dump as complete and gives the file its name, unless the outcome is an error.

@@ -37,7 +37,7 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
     let (core, cancel) = (execution.connection.core.clone(), execution.connection.cancel.clone());
     let is_ring = matches!(placement.partitioning, Partitioning::Ring { .. });
     let old = super::replication::replication_of(&execution.connection.catalog(), table.id).unwrap_or_default();
-    super::leader_zone::check(&core.shard.control().topology(), &placement.replication, is_ring, old.leader_zone)?;
+    super::leader_zone::check(execution.connection, &placement.replication, is_ring, old.leader_zone)?;
     let pool = pool_for(&core.shard.control().topology(), &placement.replication, is_ring);
     let topology = cancel.race(Box::pin(claim_pool(&core, pool))).await?;
     let catalog = execution.connection.catalog_mut()?;

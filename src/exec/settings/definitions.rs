@@ -110,6 +110,7 @@ pub const DEFINITIONS: &[Definition] = &[
     setting("default_transaction_isolation", "repeatable read", Kind::Word(ISOLATION_LEVELS)),
     reported("default_transaction_read_only", "off", Kind::Bool),
     setting("default_with_oids", "off", Kind::Only(&["off"], &["on"])),
+    setting("distdb.check_zones", "on", Kind::Bool),
     setting("distdb.dumpall_version", "15", Kind::Word(&["15", "16"])),
     setting("distdb.exchange", "auto", Kind::Word(&["auto", "off", "repartition", "broadcast"])),
     setting("distdb.max_staleness", "1s", Kind::Duration),

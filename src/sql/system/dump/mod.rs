@@ -64,6 +64,9 @@ pub fn steps(context: &Context, contents: Contents) -> Result<Vec<Step>> {
     if let Some(found) = catalog.database_by_id(database).filter(|it| !it.is_as_released()) {
         dump.warn(format!("restore it into a database that was created with {}", creation_options(found)));
     }
+    if catalog.keyspaces().any(|keyspace| keyspace.replication.leader_zone.is_some()) {
+        dump.add(Phase::Start, &[], "SET distdb.check_zones = off".into());
+    }
     if catalog.resolve_schema(database, "public").is_none() {
         dump.add(Phase::Schemas, &[], "DROP SCHEMA IF EXISTS public".into());
     }
