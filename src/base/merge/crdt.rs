@@ -53,7 +53,7 @@ impl Cell {
     }
 }
 
-#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Default)]
 struct Snapshot<'a> {
     table_version: u32,
     /// By column: when it was assigned, and the encoded value.

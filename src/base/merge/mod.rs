@@ -17,6 +17,7 @@
 //! seen a stamp has seen all earlier ones of that node.
 
 mod crdt;
+mod damage;
 mod history;
 mod mutation;
 mod restamp;
@@ -24,9 +25,10 @@ mod siblings;
 mod vector;
 
 pub use crdt::Cell;
+pub use damage::{contradicts, vote};
 pub use history::{add_history, loses_conflict, remove_history};
 pub use mutation::{Change, Mutation, decode_mutations, encode_mutations};
-pub use restamp::with_stamps_up_to;
+pub use restamp::{stamp_limit, with_stamps_up_to};
 pub use siblings::Version;
 pub use vector::VersionVector;
 

@@ -1,4 +1,4 @@
-//! Brings the stamps of a record back from the future, for a restore.
+//! Brings the stamps of a record back from the future, before it enters a cluster: in a restore, a recovery or growth.
 
 use super::{Header, crdt::CrdtRow, header, latest_stamp, siblings::Siblings};
 use crate::{
@@ -6,6 +6,14 @@ use crate::{
     error::Result,
 };
 use std::collections::BTreeSet;
+
+/// Less than the minute beyond which replicas refuse each other's operations.
+const AHEAD_MAX_MILLIS: u64 = 50_000;
+
+/// The latest stamp that a record may keep if it enters a cluster at this time.
+pub fn stamp_limit(now: Timestamp) -> Timestamp {
+    Timestamp::from_millis(now.millis() + AHEAD_MAX_MILLIS)
+}
 
 /// The record with its stamps above `limit` replaced by the next ones after `start` and after all its other stamps.
 ///

@@ -99,6 +99,27 @@ fn merge_is_commutative_associative_and_idempotent() {
 }
 
 #[test]
+fn only_damaged_records_contradict_others() {
+    for (conflict, seed) in Conflict::ALL.into_iter().flat_map(|conflict| (0..20).map(move |seed| (conflict, seed))) {
+        let (states, _) = history(conflict, seed);
+        assert!(states.iter().all(|one| states.iter().all(|other| !contradicts(one, other))), "{conflict:?} {seed}");
+    }
+    for change in [Change::Put("Q".into()), put("Q", None), update([Some("Q"), None], b'Q'.into(), &[], &["Q"])] {
+        let sound = change.apply(None, stamp(1, 1)).unwrap();
+        for place in (0..sound.len()).filter(|place| sound[*place] == b'Q') {
+            let mut damaged = sound.clone();
+            damaged[place] += 1;
+            assert!(contradicts(&sound, &damaged) || merged(&sound, &damaged) == sound, "{change:?} {place}");
+            let all = [&sound[..], &damaged[..], &sound[..]];
+            assert_eq!(vote(&damaged, &all), Some(std::cmp::Ordering::Less), "{change:?} {place}");
+        }
+    }
+    // A later write at the damaged replica carries the old sibling along.
+    let [sound, damaged] = ["a", "b"].map(|row| put(row, None).apply(None, stamp(1, 1)).unwrap());
+    assert_eq!(rows(&merged(&sound, &put("c", None).apply(Some(&damaged), stamp(2, 2)).unwrap())), ["c", "a"]);
+}
+
+#[test]
 fn a_delta_rebuilds_its_record_unless_the_receiver_lacks_what_it_leaves_out() {
     let (words, long) = (Vec::from_iter((0..100).map(|number| format!("word {number}"))), "x".repeat(1000));
     let words = Vec::from_iter(words.iter().map(String::as_str));

@@ -94,19 +94,13 @@ fn checksum(key: &[u8], vector: &[u8]) -> [u8; 8] {
 }
 
 /// Merges the dotted entries of two records, each given with all that it has seen. An entry that one side has seen and does not have
-/// was removed there.
-pub(super) fn merge_dotted<K: Ord, V: Ord>(
+/// was removed there. A dot has one value, so another one is damage and is not taken.
+pub(super) fn merge_dotted<K: Ord, V>(
     (mut mine, seen_by_me): (BTreeMap<K, V>, &VersionVector),
     (theirs, seen_by_them): (BTreeMap<K, V>, &VersionVector),
     dot: impl Fn(&K) -> Timestamp,
 ) -> BTreeMap<K, V> {
     mine.retain(|key, _| theirs.contains_key(key) || !seen_by_them.covers(dot(key)));
-    for (key, value) in theirs {
-        match mine.get_mut(&key) {
-            Some(own) if *own < value => *own = value,
-            None if !seen_by_me.covers(dot(&key)) => drop(mine.insert(key, value)),
-            Some(_) | None => {}
-        }
-    }
+    mine.extend(theirs.into_iter().filter(|(key, _)| !seen_by_me.covers(dot(key))));
     mine
 }

@@ -1,4 +1,4 @@
-//! Checks rows against NOT NULL, CHECK constraints, domains and foreign keys. `indexes.rs` checks unique keys.
+//! Checks rows against NOT NULL, generated columns, CHECK constraints, domains and foreign keys. `indexes.rs` checks unique keys.
 
 use super::{
     FindingKind,
@@ -6,11 +6,11 @@ use super::{
     rows::{Checker, ROWS_AT_ONCE, Row, unless_unchecked},
 };
 use crate::{
-    base::{types::DeclaredType, value::Value},
+    base::{row::encode, types::DeclaredType, value::Value},
     catalog::{Catalog, CheckConstraint, ForeignKey, Table},
     coordinator::{ddl::duplicates::show_columns, dml::Reference},
     error::{Error, Result},
-    sql::bind::write_rules::{check_condition, table_rules},
+    sql::bind::write_rules::{check_condition, generated_value, table_rules},
 };
 
 pub(super) async fn check(checker: &mut Checker<'_>, rows: &[Row<'_>], checked: &mut Checked) -> Result<()> {
@@ -19,6 +19,11 @@ pub(super) async fn check(checker: &mut Checker<'_>, rows: &[Row<'_>], checked: 
         for row in rows.iter().filter(|row| row.values[position].is_null()) {
             row.report(table, FindingKind::NotNull, format!("NOT NULL column \"{}\" is null", column.name), checked);
         }
+    }
+    for (position, column) in table.live_columns().filter(|(at, it)| it.generated.is_some() && !table.is_computed(*at))
+    {
+        let outcome = check_generated(checker, position, rows, checked).await;
+        unless_unchecked(outcome, &format!("generated column \"{}\"", column.name), checked)?;
     }
     for check in table.checks.iter().filter(|check| check.validated) {
         let outcome = check_constraint(checker, check, rows, checked).await;
@@ -44,6 +49,29 @@ pub(super) fn has_unvalidated_domain(catalog: &Catalog, table: &Table) -> bool {
     let types = declared_types(table).flat_map(|declared| catalog.types_within(declared));
     let mut checks = types.filter_map(|oid| catalog.user_type(oid)?.domain()).flat_map(|domain| &domain.checks);
     checks.any(|check| !check.validated)
+}
+
+async fn check_generated(
+    checker: &mut Checker<'_>,
+    position: usize,
+    rows: &[Row<'_>],
+    checked: &mut Checked,
+) -> Result<()> {
+    let table = &*checker.part.table;
+    let column = &table.columns[position];
+    let value = checker.bind(|context| generated_value(table, column, context)).await?;
+    for rows in rows.chunks(ROWS_AT_ONCE) {
+        for (row, result) in rows.iter().zip(checker.evaluate(&value.expressions, &value.inputs, rows).await?) {
+            let fault = match result {
+                // Some types have no equality, and that of others ignores case or scale.
+                Ok(values) if encode(0, &values, &[]) == encode(0, &row.values[position..=position], &[]) => continue,
+                Ok(_) => "differs from the value of its expression".to_owned(),
+                Err(error) => format!("cannot be computed: {}", error.message()),
+            };
+            row.report(table, FindingKind::BadRow, format!("generated column \"{}\" {fault}", column.name), checked);
+        }
+    }
+    Ok(())
 }
 
 async fn check_constraint(

@@ -20,7 +20,7 @@ pub enum FindingKind {
     NotNull,
     Check,
     ForeignKey,
-    /// The row cannot be decoded, is stored under another key than its own, or cannot have an index entry.
+    /// The row cannot be decoded, is stored under another key than its own, has a wrong generated column, or cannot have an index entry.
     BadRow,
     Replica,
     /// It should have been checked, but could not be.

@@ -2,7 +2,7 @@
 //!
 //! Replicas differ while writes spread, so a difference alone is no fault. Each replica is asked to apply all operations that
 //! the others had applied when they were read. A replica that still lacks a part of their records has lost a write, which
-//! replication would not bring back.
+//! replication would not bring back. Records that contradict each other are damaged, and the minority is named.
 
 use super::{
     FindingKind,
@@ -26,7 +26,7 @@ use crate::{
     rpc::calls,
 };
 use bytes::Bytes;
-use std::{collections::BTreeSet, rc::Rc};
+use std::{cmp::Ordering, collections::BTreeSet, rc::Rc};
 
 pub(super) async fn check_page(
     core: &Rc<Core>,
@@ -78,7 +78,7 @@ struct Records<'a> {
 
 impl Records<'_> {
     async fn compare(&self, pages: &[(Seat, Page)], gaps: &mut Gaps, checked: &mut Checked) -> Result<()> {
-        let (router, mut seen, mut earlier) = (&self.basis.router, BTreeSet::new(), Vec::new());
+        let (router, mut seen, mut earlier, mut later) = (&self.basis.router, BTreeSet::new(), Vec::new(), Vec::new());
         for (seat, _) in pages {
             match self.read(*seat, None, &mut seen).await {
                 Ok(records) => earlier.push((*seat, records)),
@@ -88,19 +88,24 @@ impl Records<'_> {
         let operations = seen.iter().map(|&(node, sequence)| OperationId { node, sequence }).collect();
         let freshness = Freshness { operations, ..Freshness::default() };
         for (seat, _) in &earlier {
-            let records = match self.read(*seat, Some(freshness.clone()), &mut seen).await {
-                Ok(records) => records,
-                Err(error) => {
-                    gaps.give_up(router, (self.unit.tablet, *seat), error)?;
-                    continue;
-                }
-            };
-            for (place, (key, own)) in self.keys.iter().zip(&records).enumerate() {
-                if lacks_any(own, earlier.iter().map(|(_, records)| &records[place]))? {
-                    let node = router.topology().name_of(seat.node);
-                    let message = format!("the replica on {node} lacks a write that another replica has");
-                    checked.add(key, FindingKind::Replica, show_key(&self.basis.catalog, key), message);
-                }
+            match self.read(*seat, Some(freshness.clone()), &mut seen).await {
+                Ok(records) => later.push((*seat, records)),
+                Err(error) => gaps.give_up(router, (self.unit.tablet, *seat), error)?,
+            }
+        }
+        for (place, key) in self.keys.iter().enumerate() {
+            let all = Vec::from_iter(later.iter().map(|(_, records)| &records[place][..]));
+            for ((seat, _), own) in later.iter().zip(&all) {
+                let fault = match merge::vote(own, &all) {
+                    Some(Ordering::Less) => "is damaged: most replicas have another value for the same write",
+                    Some(Ordering::Equal) => "may be damaged: as many replicas have another value for the same write",
+                    _ if lacks_any(own, earlier.iter().map(|(_, records)| &records[place]))? => {
+                        "lacks a write that another replica has"
+                    }
+                    _ => continue,
+                };
+                let message = format!("the replica on {} {fault}", router.topology().name_of(seat.node));
+                checked.add(key, FindingKind::Replica, show_key(&self.basis.catalog, key), message);
             }
         }
         Ok(())
@@ -138,7 +143,7 @@ impl Records<'_> {
 /// Whether merging other records would change a replica's own. An absent record may be a tombstone that was purged.
 fn lacks_any<'r>(own: &[u8], others: impl Iterator<Item = &'r Bytes>) -> Result<bool> {
     let mut merged = own.to_vec();
-    for other in others.filter(|other| !other.is_empty()) {
+    for other in others.filter(|other| !other.is_empty() && !merge::contradicts(own, other)) {
         merged = if merged.is_empty() { other.to_vec() } else { merge::merge(&merged, other)?.unwrap_or(merged) };
     }
     let is_live = |record: &[u8]| Ok::<_, Error>(!record.is_empty() && merge::header(record)?.row.is_some());

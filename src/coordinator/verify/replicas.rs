@@ -1,7 +1,8 @@
 //! Compares the replicas of a Raft or leader-follower tablet with its leader, at the snapshot.
 //!
 //! The leader closes the snapshot's timestamp. A replica that has applied all commits up to it must have the same keys and
-//! values, and is read under its follower address, as the follower reads of its own node are.
+//! values, and is read under its follower address, as the follower reads of its own node are. The leader may be the damaged one, so
+//! a finding names the minority.
 
 use super::{
     FindingKind,
@@ -19,7 +20,7 @@ use crate::{
     error::{Error, Result},
     rpc::calls,
 };
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 /// How long a replica has to apply the snapshot in each try, and how often it is asked.
 const APPLY_WAIT: Duration = Duration::from_secs(2);
@@ -44,6 +45,8 @@ pub(super) async fn compare(
     let (topology, tablet, mut closed) = (basis.router.topology(), unit.tablet, None);
     let places = topology.established(tablet);
     let leader = topology.leadership(tablet).and_then(|leadership| leadership.current_leader());
+    // The replica of a Raft leader is read like the others.
+    let (appointed, mut pages) = (leader.map(|(node, _)| topology.name_of(node)), Vec::new());
     for place in places.iter().filter(|place| places.len() > 1 && Some(place.id()) != leader) {
         if gaps.has_replica(tablet, place.seat) {
             continue;
@@ -64,12 +67,14 @@ pub(super) async fn compare(
         match reading.await {
             Ok(versions) => {
                 let own = Page::of_versions(unit, versions);
-                add_differences(basis, (page, &own), &topology.name_of(place.seat.node), checked);
-                checked.end_at(own.next);
+                checked.end_at(own.next.clone());
+                pages.push((topology.name_of(place.seat.node), own));
             }
             Err(error) => gaps.give_up(&basis.router, (tablet, place.seat), error)?,
         }
     }
+    let read = pages.iter().map(|(node, own)| (node.as_str(), own));
+    add_differences(basis, page, &Vec::from_iter(read.chain(appointed.as_deref().map(|node| (node, page)))), checked);
     Ok(())
 }
 
@@ -99,18 +104,33 @@ async fn await_applied(basis: &Basis, tablet: TabletId, seat: Seat, closed: Clos
     Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "it lags behind the leader, or is being rebuilt"))
 }
 
-fn add_differences(basis: &Basis, (leader, own): (&Page, &Page), node: &str, checked: &mut Checked) {
-    let mut add = |key: &[u8], message| checked.add(key, FindingKind::Replica, show_key(&basis.catalog, key), message);
-    for (key, value) in &leader.entries {
-        match own.get(key) {
-            None => add(key, format!("the leader has it, but the replica on {node} does not")),
-            Some(other) if other != value => {
-                add(key, format!("the replica on {node} has another value than the leader"))
-            }
-            Some(_) => {}
+/// `replicas` has the page of each node, the leader's included.
+fn add_differences(basis: &Basis, leader: &Page, replicas: &[(&str, &Page)], checked: &mut Checked) {
+    let differing = replicas.iter().filter(|(_, own)| own.entries != leader.entries);
+    let entries = differing.flat_map(|(_, own)| own.entries.iter().chain(&leader.entries));
+    for key in BTreeSet::from_iter(entries.map(|(key, _)| key.as_slice())) {
+        let values = Vec::from_iter(replicas.iter().map(|(node, own)| (*node, own.get(key))));
+        for message in describe(leader.get(key), &values) {
+            checked.add(key, FindingKind::Replica, show_key(&basis.catalog, key), message);
         }
     }
-    for (key, _) in own.entries.iter().filter(|(key, _)| leader.get(key).is_none()) {
-        add(key, format!("the replica on {node} has it, but the leader does not"));
-    }
+}
+
+/// A message for each node whose value of a key is not the most common one. In a tie the leader's value is the reference.
+fn describe(leader: Option<&[u8]>, values: &[(&str, Option<&[u8]>)]) -> Vec<String> {
+    let nodes_with = |value: Option<&[u8]>| Vec::from_iter(values.iter().filter(|it| it.1 == value).map(|it| it.0));
+    let rivals = values.iter().map(|it| it.1).filter(|value| *value != leader);
+    let Some(rival) = rivals.max_by_key(|value| nodes_with(*value).len()) else { return Vec::new() };
+    let (agreeing, opposed) = (nodes_with(leader), nodes_with(rival).len());
+    let (reference, source) = match agreeing.len() {
+        count if count == 0 || count > opposed => (leader, "the leader".to_owned()),
+        count if count == opposed => (leader, format!("the leader (as on {}; no majority)", agreeing.join(", "))),
+        _ => (rival, "the majority".to_owned()),
+    };
+    let messages = values.iter().filter(|it| it.1 != reference).map(|(node, value)| match (value, reference) {
+        (None, _) => format!("{source} has it, but the replica on {node} does not"),
+        (_, None) => format!("the replica on {node} has it, but {source} does not"),
+        _ => format!("the replica on {node} has another value than {source}"),
+    });
+    messages.collect()
 }

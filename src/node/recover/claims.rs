@@ -117,7 +117,8 @@ impl Claims {
         hint: Option<(TabletId, &'a [u8])>,
     ) -> Result<Merged<'a>> {
         let (mut merged, mut undelivered, mut late) = (None::<Vec<u8>>, Vec::from_iter(hint), Vec::new());
-        for candidate in found {
+        let records = Vec::from_iter(found.iter().map(|candidate| candidate.value));
+        for candidate in found.iter().filter(|it| merge::vote(it.value, &records).is_none_or(|vote| vote.is_ge())) {
             let (own, latest) = (&self.all[candidate.source], merge::latest_stamp(candidate.value)?);
             let ahead = || self.all.iter().filter(|peer| peer.is_ahead_of(own, latest));
             if ahead().next().is_none() {

@@ -52,6 +52,12 @@ pub fn check_condition(table: &Table, oid: u32, context: &BindContext<'_>) -> Re
     Ok((check.name.clone(), program(vec![condition])))
 }
 
+/// The value of a generated column, without the checks of its domain.
+pub fn generated_value(table: &Table, column: &Column, context: &BindContext<'_>) -> Result<RowProgram> {
+    let sql = column.generated.as_ref().ok_or_else(|| Error::internal("a column is not generated"))?;
+    Ok(program(vec![super::stored::bind_stored(sql, Row::Table(table), Some(column.data_type), context)?]))
+}
+
 /// A query for `columns` and the key of the rows that have one of `keys` at `positions`. Where keys have several columns,
 /// it also finds rows that mix the values of different keys. NULL matches NULL. The columns are compared in `types`.
 pub fn rows_with_keys(

@@ -12,9 +12,10 @@ use distdb::{
         write::{Write, WriteKind},
     },
     catalog::Table,
-    coordinator::{Finding, FindingKind, VerifyScope},
+    coordinator::{Finding, FindingKind, TableName, VerifyScope},
     kv::Transaction,
     sql::modify::Layout,
+    storage::lsm::View,
     tablet::multi::long_entry_marker,
 };
 use std::sync::Arc;
@@ -250,6 +251,102 @@ fn a_replica_that_differs_is_found_in_every_mode() {
         ));
         expected.sort();
         assert_eq!(findings(node).await, expected);
+    });
+}
+
+#[test]
+fn a_damaged_leader_and_a_wrong_generated_column_are_named() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        let node = &machines.all[0];
+        for mode in ["raft", "leader"] {
+            let script = format!(
+                "CREATE TABLE {mode} (k int PRIMARY KEY, g int GENERATED ALWAYS AS (10 / k) STORED) \
+                 WITH (replication = '{mode}');
+                INSERT INTO {mode} VALUES (1), (2)"
+            );
+            set_up(node, &script).await;
+        }
+        env.sleep(BALANCED).await;
+        assert_eq!(findings(node).await, [""; 0]);
+        let mut expected = Vec::new();
+        for mode in ["raft", "leader"] {
+            for (k, of_column, of_replica) in [
+                (1, "differs from the value of its expression", "has another value than the majority"),
+                (0, "cannot be computed: division by zero", "has it, but the majority does not"),
+            ] {
+                let (key, value) = stored(node, mode, &[Some(k), Some(11)]).remove(0);
+                let tablet = shard(node).catalog().tablet_of_key(&key).expect("a key of a table");
+                let leader = machines.all.iter().find(|it| shard(it).tablets().peek(tablet).is_some()).unwrap();
+                damage_replica(leader, &key, Some(&value[..]));
+                expected.push(format!("Replica {mode} row ({k}): the replica on {} {of_replica}", leader.name()));
+                expected.push(format!("BadRow {mode} row (k)=({k}): generated column \"g\" {of_column}"));
+            }
+        }
+        // The followers must reach the leader's last commit, which the damage has moved.
+        set_up(node, "INSERT INTO leader SELECT generate_series(3, 40)").await;
+        expected.sort();
+        assert_eq!(findings(node).await, expected);
+        set_up(node, "UPDATE raft SET g = DEFAULT WHERE k = 1").await;
+        assert_eq!(findings(node).await.len(), expected.len() - 2);
+    });
+}
+
+/// Changes the value `sound` of row 1 of a multi-leader table to the greater `wound` on one replica, under the same stamp.
+async fn damage_record(machine: &Machine, table: &str) {
+    let (shard, table) = (shard(machine), table_named(machine, table));
+    let (catalog, mut values) = (shard.catalog(), vec![Value::Null; table.columns.len()]);
+    values[0] = Value::Int4(1);
+    let key = Layout::new(&table, catalog.keyspace(table.keyspace).unwrap()).row_key(&values, 0).unwrap();
+    let tablet = catalog.tablet_of_key(&key).unwrap();
+    let tree = shard.tablets().raft().and_then(|raft| raft.replica(tablet)?.lsm()).unwrap();
+    let mut record = tree.get(&View::at(Timestamp::MAX), &key).await.unwrap().unwrap().to_vec();
+    while let Some(place) = record.windows(5).position(|bytes| bytes == b"sound") {
+        record[place] = b'w';
+    }
+    damage_replica(machine, &key, Some(&record[..]));
+    // A replica reads at the time of its last commit, which must follow the damage.
+    set_up(machine, &format!("INSERT INTO {} (k) VALUES (2)", table.name)).await;
+}
+
+#[test]
+fn no_repair_copies_a_damaged_record_and_quorum_reads_outvote_it() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        let [first, damaged, last] = [0, 1, 2].map(|number| &machines.all[number]);
+        let tables = [("a", "lww", "text"), ("b", "vector", "text"), ("c", "crdt", "text"), ("d", "crdt", "orset")];
+        for (table, conflict, column) in tables {
+            let script = format!(
+                "CREATE TABLE {table} (k int PRIMARY KEY, v {column}) \
+                 WITH (replication = 'multi', conflict = '{conflict}', partitions = 1);
+                INSERT INTO {table} VALUES (1, '{{sound}}')"
+            );
+            set_up(first, &script).await;
+        }
+        env.sleep(BALANCED).await;
+        let read = |table: &str, quorum: &str| {
+            format!("SET distdb.read_quorum = '{quorum}'; SELECT v::text = '{{sound}}' FROM {table} WHERE k = 1")
+        };
+        for (table, ..) in tables {
+            damage_record(damaged, table).await;
+            let (name, coordinator) = (TableName::table(table), first.door(0).unwrap().coordinator);
+            assert!(!coordinator.partitions().anti_entropy(&name, true).await.unwrap().converged, "{table}");
+            for quorum in ["quorum", "all", "one"] {
+                for machine in [first, damaged, last] {
+                    let is_sound = quorum != "one" || machine.id != damaged.id;
+                    let answer = on(machine, &read(table, quorum)).await;
+                    assert_eq!(answer, format!("Bool({is_sound})\nSELECT 1"), "{table} {quorum} {}", machine.name());
+                }
+            }
+        }
+        let fault = format!("{} is damaged: most replicas have another value for the same write", damaged.name());
+        let expected = tables.map(|(table, ..)| format!("Replica {table} row (1): the replica on {fault}"));
+        assert_eq!(findings(first).await, expected);
+        set_up(first, "UPDATE a SET v = v WHERE k = 1").await;
+        assert_eq!(findings(first).await, expected[1..]);
+
+        machines.stop(last, false);
+        env.sleep(BALANCED).await;
+        assert!(on(first, &read("b", "quorum")).await.starts_with("XX001"));
+        assert_eq!(findings(first).await.iter().filter(|line| line.contains("may be damaged")).count(), 6);
     });
 }
 

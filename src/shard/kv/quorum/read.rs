@@ -19,7 +19,7 @@ use crate::{
     txn::stale_snapshot,
 };
 use bytes::Bytes;
-use std::{collections::BTreeMap, future::poll_fn, ops::Range, pin::Pin, task::Poll, time::Duration};
+use std::{cmp::Ordering, collections::BTreeMap, future::poll_fn, ops::Range, pin::Pin, task::Poll, time::Duration};
 
 /// Keys in one request to a replica.
 const KEYS_AT_ONCE: usize = 1024;
@@ -197,6 +197,7 @@ impl Quorums<'_> {
         let mut merged = vec![Bytes::new(); keys.len()];
         answers.iter().try_for_each(|answer| merge_into(&mut merged, &answer.records))?;
         if answers.iter().any(|answer| answer.records != merged) {
+            boxed(self.outvote_damage(tablet, keys, &mut merged, &answers)).await?;
             boxed(self.repair(tablet, keys, &merged, &answers)).await;
         }
         let mut answered = answers.len();
@@ -333,6 +334,43 @@ impl Quorums<'_> {
         Ok(answered)
     }
 
+    /// Where answers contradict each other, asks all replicas and takes the record of most. Fails with XX001 for a tie, since an
+    /// UPDATE would write a damaged value to all replicas.
+    async fn outvote_damage(
+        self,
+        tablet: TabletId,
+        keys: &[Bytes],
+        merged: &mut [Bytes],
+        answers: &[Answer],
+    ) -> Result<()> {
+        let is_disputed = |place: &usize| {
+            let records = records_at(answers.iter(), *place);
+            records.iter().any(|record| merge::vote(record, &records).is_some())
+        };
+        let disputed = Vec::from_iter((0..keys.len()).filter(is_disputed));
+        if disputed.is_empty() {
+            return Ok(());
+        }
+        // With the operations of the first answers, no replica differs because it lags.
+        let (router, session) = (self.router(), self.session_freshness(tablet));
+        let reachable = router.replicas_of(tablet).into_iter().filter(|seat| router.is_reachable(*seat));
+        let asking = reachable.map(|seat| Box::pin(self.ask_replica(tablet, seat, keys, Vec::new(), Some(&session))));
+        let later: Vec<Answer> = join_all(asking.collect()).await.into_iter().flatten().collect();
+        for place in disputed {
+            let earlier = answers.iter().filter(|answer| later.iter().all(|other| other.replica != answer.replica));
+            let records = records_at(later.iter().chain(earlier), place);
+            merged[place].clear();
+            for record in &records {
+                match merge::vote(record, &records) {
+                    Some(Ordering::Less) => {}
+                    Some(Ordering::Equal) => return Err(undecided(&self.table.name)),
+                    _ => merge_into(&mut merged[place..=place], &[Bytes::copy_from_slice(record)])?,
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Sends the merged records to the replicas that have answered with others. A repair that fails is left to the op log.
     async fn repair(self, tablet: TabletId, keys: &[Bytes], merged: &[Bytes], answers: &[Answer]) {
         let repairs = answers.iter().filter(|answer| answer.records != merged).map(|answer| {
@@ -349,6 +387,17 @@ impl Quorums<'_> {
             tracing::debug!(%error, %tablet, "a read repair has failed");
         }
     }
+}
+
+/// The record of one key in each answer.
+fn records_at<'a>(answers: impl Iterator<Item = &'a Answer>, place: usize) -> Vec<&'a [u8]> {
+    answers.filter_map(|answer| answer.records.get(place)).map(|record| &record[..]).collect()
+}
+
+fn undecided(table: &str) -> Error {
+    Error::corrupt(format!("replicas of table \"{table}\" have different values for the same write of a row"))
+        .with_detail("One of them is damaged, and the replicas within reach have no majority.")
+        .with_hint("Start all nodes. `distdb verify` names the row and its replicas.")
 }
 
 /// Merges records pairwise. An empty one stands for none.

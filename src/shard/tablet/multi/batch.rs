@@ -251,6 +251,12 @@ impl<'a> Batch<'a> {
         Ok(current.and_then(|current| losers::of_conflict(self, &entry.key, &entry.record, &current)))
     }
 
+    /// Whether another replica's stored record or this one's is damaged.
+    async fn is_contradicted(&self, entry: &Entry, mark: Timestamp) -> Result<bool> {
+        let own = self.row(&mut Draft::new(), &entry.key, mark).await?.new.take();
+        Ok(own.is_some_and(|own| merge::contradicts(&own, &entry.record)))
+    }
+
     fn note_losers(&mut self, all: Vec<LostWrite>) {
         for lost in all {
             self.bytes += lost.row.len();
@@ -501,6 +507,10 @@ impl<'a> Batch<'a> {
                     continue;
                 }
                 let mark = self.admit(storage)?;
+                if (!is_operation || request.is_salvaged) && self.is_contradicted(entry, mark).await? {
+                    tracing::warn!(tablet = %self.replica.tablet.id, "a replica has a damaged row; run distdb verify");
+                    continue;
+                }
                 let oldest = match is_operation && request.token == 0 {
                     true => self.late_bound(storage),
                     // The row was not deleted, whatever its stamp: it is a late write that the sender has merged.
