@@ -141,9 +141,10 @@ async fn convert_trees(
         None => Settings { starts_compact: false, ..settings },
     };
     let catalog = grow_multi::place(&mut single, &mut topology)?;
+    let restamper = grow_multi::Restamper::new(env, &shards, &catalog).await?;
     for shard in &shards {
         let seat = Seat { node: topology.own(&identity.node_id, identity.folder)?, core: shard.id };
-        grow_multi::copy(env, shard, &catalog, &topology, seat).await?;
+        grow_multi::copy(env, shard, &catalog, &topology, seat, &restamper).await?;
     }
     topology.members.extend(others);
     let rows = single.promoted(&topology, clock.max(clock_floor))?;

@@ -2,12 +2,15 @@
 //!
 //! They have shared each core's tablet with all other tables, and that becomes a Raft group. So their records are copied to new
 //! multi-leader tablets on the same cores, and deleted from the old trees in the next step. The new replicas build the indexes.
+//!
+//! A single node stamps records with the clock of its transactions, which may be hours ahead of the wall clock. Other replicas would
+//! refuse such stamps, so neither the records nor the new trees keep them.
 
 use super::grow::{flush_and_close, open_tree, tree_options};
 use crate::{
     base::{
-        ids::{IndexId, KeyspaceId, Seat, TabletId},
-        key,
+        ids::{IndexId, KeyspaceId, Seat, TableId, TabletId},
+        key, merge,
         time::Timestamp,
     },
     catalog::{self, Catalog, Partitioner, ReplicationMode, Table},
@@ -20,9 +23,9 @@ use crate::{
         log::LogPosition,
         lsm::{self, Cursor, Direction, Lsm, View},
     },
-    txn::Follower,
+    txn::{Follower, Sequencer},
 };
-use std::{collections::BTreeMap, ops::Bound};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 /// Adds the pools that the multi-leader keyspaces need, and moves their partitions there in the catalog. Returns the new catalog.
 pub(super) fn place(single: &mut SystemRows, topology: &mut Topology) -> Result<Catalog> {
@@ -71,9 +74,9 @@ struct Filler<'a> {
 }
 
 impl Filler<'_> {
-    fn new<'a>(tree: &'a Lsm, shard: &shard::Options) -> Filler<'a> {
+    fn new<'a>(tree: &'a Lsm, shard: &shard::Options, at: Timestamp) -> Filler<'a> {
         let position = LogPosition(tree.flushed().0 + 1);
-        Filler { tree, at: shard.sequencer.draw(0), position, bytes: 0, bytes_max: shard.lsm.memtable_bytes }
+        Filler { tree, at, position, bytes: 0, bytes_max: shard.lsm.memtable_bytes }
     }
 
     async fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
@@ -87,6 +90,54 @@ impl Filler<'_> {
     }
 }
 
+/// Brings the stamps of the copied records back to the wall clock.
+pub(super) struct Restamper {
+    /// The clock of the new trees, from which the node's later stamps go on.
+    clock: Arc<Sequencer>,
+    now: Timestamp,
+    /// The tables that hold the buckets of salted keys.
+    companions: Vec<TableId>,
+    /// The stamps of those buckets, ascending. The latest record among a row and its buckets is its value, so
+    /// these records must keep their order.
+    bucket_stamps: Vec<Timestamp>,
+}
+
+impl Restamper {
+    pub async fn new(env: &Env, shards: &[shard::Options], catalog: &Catalog) -> Result<Restamper> {
+        let companions = Vec::from_iter(catalog.tables().filter_map(|it| Some(it.salting()?.companion)));
+        let mut bucket_stamps = Vec::new();
+        for shard in shards.iter().filter(|_| !companions.is_empty()) {
+            let old = open_tree(env, shard).await?;
+            for table in companions.iter().filter_map(|id| catalog.table(*id)) {
+                let mut rows = keys_of(old.lsm(), table, true);
+                while rows.next().await? {
+                    bucket_stamps.extend(merge::latest_stamp(rows.value()).ok());
+                }
+            }
+            old.lsm().close().await?;
+        }
+        bucket_stamps.sort_unstable();
+        let clock = Arc::new(Sequencer::new(shards.len() as u16));
+        Ok(Restamper { now: clock.draw(env.wall_micros()), clock, companions, bucket_stamps })
+    }
+
+    /// A record that cannot be decoded stays as it is, since the conversion cannot be undone and must end.
+    fn apply(&self, table: &Table, record: &[u8]) -> Vec<u8> {
+        let restamp = || -> Result<Vec<u8>> {
+            let (limit, mut start) = (merge::stamp_limit(self.now), self.now);
+            if table.salting().is_some() || self.companions.contains(&table.id) {
+                let place = self.bucket_stamps.binary_search(&merge::latest_stamp(record)?);
+                let rank = place.map_or_else(|before| 2 * before, |equal| 2 * equal + 1);
+                start = Timestamp(limit.0 + rank as u64 * Timestamp::STEP);
+            }
+            let record = merge::with_stamps_up_to(record.to_vec(), start, limit)?;
+            self.clock.observe(merge::latest_stamp(&record)?);
+            Ok(record)
+        };
+        restamp().unwrap_or_else(|_| record.to_vec())
+    }
+}
+
 /// Makes the trees of a core's multi-leader tablets from its old tree, which stays as it is.
 pub(super) async fn copy(
     env: &Env,
@@ -94,12 +145,13 @@ pub(super) async fn copy(
     catalog: &Catalog,
     topology: &Topology,
     seat: Seat,
+    restamper: &Restamper,
 ) -> Result<()> {
     for (tablet, ..) in topology.places_at(seat).filter(|(tablet, ..)| topology.is_multi(*tablet)) {
         let (old, options) = (open_tree(env, shard).await?, tree_options(shard, tablet));
         lsm::clear(env, &options.dir).await?;
-        let new = Follower::open(env, options, shard.sequencer.clone()).await?;
-        let mut filler = Filler::new(new.lsm(), shard);
+        let new = Follower::open(env, options, restamper.clock.clone()).await?;
+        let mut filler = Filler::new(new.lsm(), shard, restamper.now);
         let is_here =
             |keyspace: KeyspaceId| catalog.keyspace(keyspace).is_some_and(|it| !it.owned_by(tablet).is_empty());
         for table in catalog.tables().filter(|table| is_here(table.keyspace)) {
@@ -107,7 +159,7 @@ pub(super) async fn copy(
             while rows.next().await? {
                 // The LSM tree may have rows of an unfinished move.
                 if catalog.tablet_of_key(rows.key()) == Some(tablet) {
-                    filler.write(rows.key(), Some(rows.value())).await?;
+                    filler.write(rows.key(), Some(&restamper.apply(table, rows.value())[..])).await?;
                 }
             }
         }
@@ -124,7 +176,7 @@ pub(super) async fn delete_copied(env: &Env, shard: &shard::Options, catalog: &C
         return Ok(());
     }
     let old = open_tree(env, shard).await?;
-    let mut filler = Filler::new(old.lsm(), shard);
+    let mut filler = Filler::new(old.lsm(), shard, shard.sequencer.draw(0));
     for table in catalog.tables().filter(|table| table.is_multi()) {
         let mut keys = keys_of(old.lsm(), table, false);
         while keys.next().await? {

@@ -219,6 +219,37 @@ fn a_node_that_reaches_no_peer_goes_on_and_others_stamp_its_later_writes() {
 }
 
 #[test]
+fn a_single_node_whose_timestamps_are_ahead_grows() {
+    const GROW: Restart = Restart { cores: 2, grows: true, stop_at: None, awaits_resize: true };
+    with_table_of(Plan { cores: 2, restarts: vec![GROW], errands: Vec::new(), ..plan(1) }, |scenario| async move {
+        let (Scenario { env, machines, .. }, single) = (&scenario, &scenario.machines.all[0]);
+        let counted = "CREATE TABLE c (k INT PRIMARY KEY, n pncounter) WITH (replication = 'multi')";
+        run_on(single, &[CREATE, counted, "INSERT INTO c VALUES (1, 1)"]).await;
+        let coordinator = single.door(0).expect("it serves").coordinator;
+        coordinator.hot_spots().mark_hot_key(&distdb::coordinator::TableName::table("t"), "1", 8).await.unwrap();
+        drop(coordinator);
+        // The clock of transactions stays ahead, as it is after the restore of a recovered cluster's backup.
+        shift_clock(single, 8 * HOUR);
+        run_on(single, &["UPDATE c SET n = n + 1"]).await;
+        shift_clock(single, 0);
+        // The buckets of the salted key must keep their order, which is not that of their values.
+        for value in ["z", "y", "x", "w", "last"] {
+            run_on(single, &[&upsert(value)]).await;
+        }
+        assert!(restarts::run(env, machines, &[GROW], Random::new(1, 12)).await);
+        scenario.operator(5).run(2, Vec::new(), Rc::default()).await;
+        scenario.operator(6).await_rest().await;
+        assert_eq!(scenario.trace.take().1, [""; 0]);
+        assert!(holds(single, "t WHERE k = 1 AND v = 'last'").await);
+        for machine in &machines.all {
+            run_on(machine, &["SET distdb.write_quorum = 3", "UPDATE c SET n = n + 1", &upsert("grown")]).await;
+            assert_eq!(clock_troubles(machine), [""; 0]);
+        }
+        assert!(holds(single, "c, t WHERE n = 5 AND v = 'grown'").await);
+    });
+}
+
+#[test]
 fn a_backup_with_stamps_from_the_future_is_restored() {
     let backup = Rc::new(Cell::new(None));
     let made = backup.clone();
