@@ -46,7 +46,7 @@ use std::rc::Rc;
 pub use access::{Access, Credentials, NamespaceUse};
 pub use backup::{
     BackupRow, Contents, Export, ExportOptions, ExportPage, Part, RestoreStep, TableChoice, TableRestore, TableStep,
-    backup_rows,
+    backup_rows, decode_catalog, encode_catalog,
 };
 pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};

@@ -99,6 +99,7 @@ mod replication_health;
 mod routes;
 mod row;
 mod security;
+mod serial_values;
 #[doc(hidden)]
 pub mod serve;
 mod table_rows;

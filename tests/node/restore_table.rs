@@ -1,12 +1,14 @@
 //! `distdb restore --table` on real processes: from both kinds of backup, into a single node and into another cluster.
 
 use crate::{
+    api::Api,
     backup::text,
     cluster::{Plan, start_all},
     cluster_backup::rows,
     harness::{Folder, Node},
     membership::distdb,
 };
+use serde_json::Value;
 use std::path::Path;
 
 const SETUP: &str = "
@@ -142,4 +144,41 @@ fn an_index_is_not_read_if_its_text_search_configuration_has_changed() {
     assert_says(&restore(&node, &files, &["notes", "--as", "older"]).unwrap(), &["until REINDEX"]);
     assert_eq!(rows(&node, "SELECT count(*) FROM older WHERE to_tsvector('own', body) @@ 'run'"), ["50"]);
     distdb(&node, &["verify"]).unwrap();
+}
+
+/// Makes a logical backup, and runs a statement after its snapshot. An older node sends no catalog with its last page.
+fn back_up_during(node: &Node, place: &Path, statement: &str, is_older: bool) {
+    let post = |path: &str, _: &[u8]| -> distdb::Result<Value> {
+        let reply = Api::new(node.http_port).send("POST", path, &[("X-Distdb-Command", "1")], &[]);
+        let mut answer = reply.json();
+        assert_eq!(reply.status, 200, "{answer}");
+        if path.starts_with("/backup/begin") {
+            rows(node, statement);
+        } else if is_older {
+            answer.as_object_mut().unwrap().remove("catalog");
+        }
+        Ok(answer)
+    };
+    distdb::node::backup::logical::make(place, None, &post, Box::new(|_| Ok(()))).unwrap();
+}
+
+#[test]
+fn restored_sequences_are_beyond_the_multi_leader_rows_of_the_backup() {
+    const TABLE: &str = "CREATE SEQUENCE down INCREMENT -1; CREATE SEQUENCE labels;
+        CREATE TABLE ev (id bigserial PRIMARY KEY, n int DEFAULT nextval('down'), label text) WITH (replication = 'multi')";
+    const INSERT: &str = "INSERT INTO ev (label) SELECT nextval('labels') FROM generate_series(1, 200)";
+    let (plan, folder) = (Plan::new(), Folder::new());
+    let (nodes, single) = (start_all(&plan), folder.start());
+    for (node, is_older) in [(&nodes[0], false), (&single, false), (&nodes[1], true)] {
+        let other = Folder::new();
+        let (place, target) = (other.path().join("backups"), other.start());
+        rows(node, &format!("DROP TABLE IF EXISTS ev, again; DROP SEQUENCE IF EXISTS down, labels; {TABLE}"));
+        back_up_during(node, &place, INSERT, is_older);
+        restore(node, &place, &["ev", "--as", "again"]).unwrap();
+        assert_eq!(rows(node, "INSERT INTO again DEFAULT VALUES RETURNING id > 200"), ["t"]);
+        distdb(&target, &["restore", text(&place)]).unwrap();
+        // The rows do not tell where a label came from.
+        let beyond = "INSERT INTO ev DEFAULT VALUES RETURNING id > 200, n < -200, nextval('labels') > 200";
+        assert_eq!(rows(&target, beyond), [if is_older { "t|t|f" } else { "t|t|t" }]);
+    }
 }

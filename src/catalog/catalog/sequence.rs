@@ -90,6 +90,11 @@ impl SequenceOptions {
         value.last_value.checked_add(self.increment).filter(is_within).or(wrapped)
     }
 
+    /// The position that a sequence reaches later, unless it cycles.
+    pub fn further(&self, one: SequenceValue, other: SequenceValue) -> SequenceValue {
+        std::cmp::max_by_key(one, other, |it| (super::sequence_reset::rank(self, it.last_value), it.is_called))
+    }
+
     /// The last of at most `count` values that begin with `first`. They end before the sequence would cycle.
     pub fn last_of(&self, first: i64, count: i64) -> i64 {
         let (first, increment) = (i128::from(first), i128::from(self.increment));

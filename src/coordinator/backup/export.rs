@@ -3,9 +3,11 @@
 //! The partition map is that of the snapshot. A tablet keeps the versions of rows that have moved away since, and any new leader
 //! has them, so a page can be read again after every failure. Only a tablet that is removed loses the snapshot.
 //!
-//! Multi-leader tablets have no common clock, so their records are read as they are now, by the current partition map.
+//! Multi-leader tablets have no common clock, so their records are read as they are now, by the current partition map. They may
+//! have values that sequences gave after the snapshot, so the sequences are read again after the last row.
 
 use super::{
+    encode_catalog,
     leaders::{Replicated, has_followers},
     merge::{Merge, PageRequest},
     put_row, snapshot_lost, unavailable,
@@ -20,7 +22,7 @@ use crate::{
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{self, Catalog, Keyspace, Sequence, Table, past::PastCatalog},
+    catalog::{self, Catalog, Keyspace, Sequence, SequenceValue, Table, past::PastCatalog},
     cluster::Topology,
     coordinator::execution::sequences::{value_at, value_for_backup},
     error::{Error, Result},
@@ -63,7 +65,7 @@ pub struct ExportOptions {
 #[derive(Clone, Debug)]
 pub struct Contents {
     pub timestamp: Timestamp,
-    /// The rows of the catalog.
+    /// The rows of the catalog, unless [`Export::final_catalog`] replaces them.
     pub catalog: Vec<u8>,
     pub parts: Vec<Part>,
     /// The tables of the catalog whose rows are left out.
@@ -80,7 +82,7 @@ pub struct ExportPage {
 
 /// A backup that is being read.
 pub struct Export {
-    kv: Kv,
+    shard: Shard,
     /// The snapshot stays open for as long as its view is read.
     _snapshot: Snapshot,
     view: ReadView,
@@ -93,6 +95,7 @@ pub struct Export {
     rows: Vec<u8>,
     /// Multi-leader tables that may have acknowledged writes on replicas that were not reached.
     incomplete: BTreeSet<String>,
+    final_catalog: Option<Vec<u8>>,
 }
 
 impl Export {
@@ -146,10 +149,22 @@ impl Export {
                 parts_of(&catalog).into_iter().partition(|part| skipped.contains(&part.table));
             skipped.retain(|part| part.index == IndexId::PRIMARY);
             let contents = Contents { timestamp, catalog: catalog_rows, parts: parts.clone(), skipped };
-            let (part, merge, rows, incomplete) = Default::default();
-            let kv = kv.clone();
+            let (part, merge, rows, incomplete, final_catalog) = Default::default();
+            let shard = shard.clone();
             Ok((
-                Export { kv, _snapshot: snapshot, view, catalog, parts, leaders, part, merge, rows, incomplete },
+                Export {
+                    shard,
+                    _snapshot: snapshot,
+                    view,
+                    catalog,
+                    parts,
+                    leaders,
+                    part,
+                    merge,
+                    rows,
+                    incomplete,
+                    final_catalog,
+                },
                 contents,
             ))
         })
@@ -160,7 +175,10 @@ impl Export {
     /// A call that fails loses nothing and may be repeated, unless the error is 72000.
     pub fn next_page(&mut self) -> Boxed<'_, Result<Option<ExportPage>>> {
         boxed(async move {
-            let Some(part) = self.parts.get(self.part) else { return self.check_leaders().map(|()| None) };
+            let Some(part) = self.parts.get(self.part) else {
+                boxed(self.advance_sequences()).await?;
+                return self.check_leaders().map(|()| None);
+            };
             let mut merge = match self.merge.take() {
                 Some(merge) => merge,
                 None => {
@@ -188,8 +206,35 @@ impl Export {
         self.incomplete.iter().cloned().collect()
     }
 
+    /// After the last page of a backup with multi-leader tables and sequences: the rows of the catalog to restore, whose sequences
+    /// are beyond the rows of these tables too.
+    pub fn final_catalog(&self) -> Option<&[u8]> {
+        self.final_catalog.as_deref()
+    }
+
+    async fn advance_sequences(&mut self) -> Result<()> {
+        let sequences = Vec::from_iter(self.catalog.sequences().cloned());
+        if sequences.is_empty()
+            || !self.parts.iter().filter_map(|it| self.catalog.table(it.table)).any(|it| it.is_multi())
+        {
+            return Ok(());
+        }
+        self.shard.kv().control().refresh_catalog().await?;
+        let present = self.shard.kv().router().catalog();
+        for saved in sequences {
+            let Some(sequence) = present.sequence(saved.oid) else { continue };
+            let (now, options) = (value_for_backup(&self.shard, sequence).await?, saved.options);
+            // It may have been altered, or set back behind the rows of the snapshot.
+            let now = SequenceValue { last_value: now.last_value.clamp(options.min, options.max), ..now };
+            let initial = if options.cycle { now } else { options.further(saved.initial, now) };
+            self.catalog.put_sequence(Sequence { initial, ..Sequence::clone(&saved) });
+        }
+        self.final_catalog = Some(encode_catalog(&self.catalog)?);
+        Ok(())
+    }
+
     async fn fill_page(&mut self, merge: &mut Merge) -> Result<()> {
-        let env = self.kv.router().env().clone();
+        let env = self.shard.kv().router().env().clone();
         let until = env.now() + PAGE_TIME;
         while self.rows.len() < PAGE_BYTES && !merge.has_ended() {
             match merge.next() {
@@ -212,7 +257,7 @@ impl Export {
     }
 
     async fn read_at_snapshot(&self, keyspace: &Keyspace, request: &PageRequest) -> Result<(Vec<Version>, bool)> {
-        let (router, &PageRequest { tablet, limit, .. }) = (self.kv.router(), request);
+        let (router, &PageRequest { tablet, limit, .. }) = (self.shard.kv().router(), request);
         let (start, end) = (request.keys.start.clone(), request.keys.end.clone());
         let owned = Span { keyspace: keyspace.id, positions: keyspace.owned_by(tablet) };
         let check_exists = || match router.topology().is_removed(tablet) {
@@ -237,16 +282,17 @@ impl Export {
     /// Reads records of a multi-leader table. A replica leaves out rows by its own catalog, so the pages count only if no
     /// partition has moved while they were read.
     async fn read_records(&mut self, merge: &mut Merge) -> Result<()> {
-        let before = self.kv.router().catalog();
+        let before = self.shard.kv().router().catalog();
         let keyspace = unchanged_keyspace(&before, &merge.table)?;
         if *keyspace != merge.keyspace {
             merge.reroute(keyspace.clone());
         }
         let requests = merge.requests();
-        let reads = requests.iter().map(|request| Box::pin(read_on_all_replicas(&self.kv, &merge.table, request)));
+        let reads =
+            requests.iter().map(|request| Box::pin(read_on_all_replicas(self.shard.kv(), &merge.table, request)));
         let pages = try_join_all(reads.collect()).await;
-        self.kv.control().refresh_catalog().await?;
-        let after = self.kv.router().catalog();
+        self.shard.kv().control().refresh_catalog().await?;
+        let after = self.shard.kv().router().catalog();
         if unchanged_keyspace(&after, &merge.table)? != keyspace
             || after.version() >= before.version() + ROUND_TRIP_VERSIONS
         {
@@ -261,7 +307,7 @@ impl Export {
     }
 
     fn check_leaders(&self) -> Result<()> {
-        let topology = self.kv.router().topology();
+        let topology = self.shard.kv().router().topology();
         match self.leaders.iter().find(|leader| leader.has_lost_commits(&topology)) {
             Some(lost) => Err(snapshot_lost(format!("A failover of tablet {} has lost writes.", lost.tablet))),
             None => Ok(()),
@@ -293,7 +339,7 @@ fn tables_without_history(
     Ok(found)
 }
 
-/// Lets each sequence begin where it stands now, or stood at a `past` snapshot, which is beyond all of its values in the backup.
+/// Lets each sequence begin where it stands now, or stood at a `past` snapshot, which is beyond all of its values in the snapshot.
 /// Gives the rows of that catalog.
 async fn prepare_for_restore(shard: &Shard, catalog: &mut Catalog, past: Option<Timestamp>) -> Result<Vec<u8>> {
     for sequence in Vec::from_iter(catalog.sequences().cloned()) {
@@ -306,11 +352,7 @@ async fn prepare_for_restore(shard: &Shard, catalog: &mut Catalog, past: Option<
         let generation = sequence.generation.wrapping_add(1);
         catalog.put_sequence(Sequence { initial, generation, ..Sequence::clone(&sequence) });
     }
-    let mut rows = catalog::differences(None, catalog)?;
-    rows.sort_unstable();
-    let mut encoded = Vec::new();
-    rows.iter().for_each(|(key, value)| put_row(key, value.as_deref().unwrap_or_default(), &mut encoded));
-    Ok(encoded)
+    encode_catalog(catalog)
 }
 
 /// Multi-leader tables come first, which keeps them close to the snapshot. Their replicas build indexes from the rows.

@@ -20,8 +20,8 @@ mod table;
 mod unavailable;
 
 pub use export::{Contents, Export, ExportOptions, ExportPage, Part};
-pub use restore::RestoreStep;
 pub(super) use restore::run as restore;
+pub use restore::{RestoreStep, decode_catalog};
 pub(super) use table::run as restore_table;
 pub use table::{TableChoice, TableRestore, TableStep};
 
@@ -30,12 +30,21 @@ use crate::{
         sqlstate::SqlState,
         varint::{Reader, put_bytes},
     },
+    catalog::{Catalog, differences},
     error::{Error, Result},
 };
 
 fn put_row(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
     put_bytes(key, out);
     put_bytes(value, out);
+}
+
+/// A catalog as the rows of a backup.
+pub fn encode_catalog(catalog: &Catalog) -> Result<Vec<u8>> {
+    let (mut rows, mut encoded) = (differences(None, catalog)?, Vec::new());
+    rows.sort_unstable();
+    rows.iter().for_each(|(key, value)| put_row(key, value.as_deref().unwrap_or_default(), &mut encoded));
+    Ok(encoded)
 }
 
 /// One row of a backup.

@@ -39,8 +39,6 @@ pub(super) const LOCK_TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
 const ROW_ID_MARGIN_MILLIS: u64 = 1000;
 /// The beginning of the year 2108. Timestamps end in 2109, and the cluster's must be able to go on from the backup's.
 const BACKUP_MILLIS_MAX: u64 = 4_354_819_200_000;
-/// Less than the minute beyond which replicas refuse each other's operations.
-const STAMP_AHEAD_MAX_MILLIS: u64 = 50_000;
 
 /// One step. `restore` is what [`RestoreStep::Begin`] has returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +70,8 @@ pub async fn run(core: &Rc<Core>, step: RestoreStep, rows: &[u8]) -> Result<Opti
     Ok(None)
 }
 
-pub(super) fn decode_catalog(rows: &[u8]) -> Result<Catalog> {
+/// The catalog in the rows of a backup; 22023 if it is malformed.
+pub fn decode_catalog(rows: &[u8]) -> Result<Catalog> {
     let rows = backup_rows(rows).map(|row| row.map(|row| (row.key.to_vec(), row.value.to_vec())));
     let catalog = catalog::from_rows(rows.collect::<Result<Vec<_>>>()?).map_err(|error| malformed(error.message()))?;
     if catalog.databases().next().is_none() || catalog.records_entry().is_none() || catalog.oids_end() > i32::MAX as u32
@@ -284,7 +283,7 @@ async fn put_rows(kv: &Kv, table: &Table, tablet: TabletId, rows: Vec<KeyValue>)
 async fn merge_records(kv: &Kv, table: &Table, records: impl Iterator<Item = KeyValue>) -> Result<()> {
     let began = table.restore_began();
     let start = began.unwrap_or_else(|| kv.router().tablets().multi().now());
-    let limit = Timestamp::from_millis(start.millis() + STAMP_AHEAD_MAX_MILLIS);
+    let limit = merge::stamp_limit(start);
     let mutation = |(key, record): KeyValue| {
         if began.is_none() && merge::latest_stamp(&record).is_ok_and(|stamp| stamp > limit) {
             return Err(from_the_future());

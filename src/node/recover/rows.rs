@@ -8,14 +8,13 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{IndexId, StorageId, TableId},
+        ids::{IndexId, StorageId},
         key, merge, msgpack,
-        row::RowReader,
         time::Timestamp,
     },
-    catalog::{self, Catalog, SYSTEM_STORAGE, Sequence, Table, recovery::advanced_counter, sequence_blocks::Counter},
+    catalog::{self, Catalog, SYSTEM_STORAGE, recovery::advanced_counter, sequence_blocks::Counter},
     error::{Error, Result},
-    node::{Progress, grow::flush_and_close},
+    node::{Progress, grow::flush_and_close, serial_values::SerialValues},
     replication::multi::proto::Entry,
     shard,
     storage::{
@@ -24,24 +23,11 @@ use crate::{
     },
     txn::{Broken, Follower, Sequencer},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Bound,
-};
+use std::{collections::BTreeSet, ops::Bound};
 
-/// Less than the minute beyond which multi-leader replicas refuse each other's operations.
-const STAMP_AHEAD_MAX_MILLIS: u64 = 50_000;
 const KEYS_BETWEEN_REPORTS: u64 = 4096;
 /// Of the records that wait in memory for `system.divergent_ops`.
 const LATE_BYTES_MAX: usize = 256 << 20;
-
-/// A column that owns a sequence.
-struct SerialColumn<'a> {
-    sequence: &'a Sequence,
-    position: usize,
-    /// Its least and greatest value within the sequence's range.
-    used: Option<[i64; 2]>,
-}
 
 struct Writer<'a> {
     plan: &'a Plan,
@@ -53,7 +39,7 @@ struct Writer<'a> {
     clock: &'a Sequencer,
     /// The timestamp of all rows. Multi-leader stamps go on from a tree's clock, so it must stay near the wall clock.
     at: Timestamp,
-    serials: BTreeMap<TableId, Vec<SerialColumn<'a>>>,
+    serials: SerialValues<'a>,
     /// Keys of tables and indexes that are newer than the catalog.
     unknown_keys: u64,
     late: LateWrites,
@@ -93,15 +79,7 @@ pub(super) async fn copy(
         // SSTables without a log would pass for a core that has lost it.
         Log::open(recovery.env, shard.log.clone(), LogPosition::default(), |_, _| Ok(())).await?.close().await?;
     }
-    let mut serials: BTreeMap<TableId, Vec<SerialColumn<'_>>> = BTreeMap::new();
-    for sequence in catalog.sequences() {
-        if let Some(owner) = sequence.owned_by
-            && let Some(table) = catalog.table(owner.table)
-            && let Some((position, _)) = table.live_columns().find(|(_, column)| column.id == owner.column)
-        {
-            serials.entry(table.id).or_default().push(SerialColumn { sequence, position, used: None });
-        }
-    }
+    let serials = SerialValues::new(catalog);
     let (clock, flush_bytes) = (&*first.sequencer, first.lsm.memtable_bytes);
     let at = clock.draw(recovery.env.wall_micros());
     let late = LateWrites::default();
@@ -186,7 +164,7 @@ impl Writer<'_> {
         if !table.is_multi() {
             let Some(value) = plan.claims.choose(keyspace, &position, found) else { return Ok(()) };
             if index == IndexId::PRIMARY {
-                self.note_serials(table, value);
+                self.serials.note(table, value);
             }
             return self.write(key, value).await;
         }
@@ -198,24 +176,12 @@ impl Writer<'_> {
         let Merged { record, late } = plan.claims.merge(table, found, hint)?;
         late.into_iter().for_each(|record| self.late.add(key, record));
         if let Some(record) = record {
-            let limit = Timestamp::from_millis(self.at.millis() + STAMP_AHEAD_MAX_MILLIS);
-            let record = merge::with_stamps_up_to(record, self.at, limit)?;
+            let record = merge::with_stamps_up_to(record, self.at, merge::stamp_limit(self.at))?;
             self.clock.observe(merge::latest_stamp(&record)?);
-            self.note_serials(table, merge::header(&record)?.row.unwrap_or_default());
+            self.serials.note(table, merge::header(&record)?.row.unwrap_or_default());
             self.write(key, &record).await?;
         }
         Ok(())
-    }
-
-    /// The checks report a row that cannot be decoded.
-    fn note_serials(&mut self, table: &Table, row: &[u8]) {
-        for SerialColumn { sequence, position, used } in self.serials.get_mut(&table.id).into_iter().flatten() {
-            let value = RowReader::new(row).and_then(|row| row.get(*position, table.columns[*position].data_type));
-            let value = value.ok().flatten().and_then(|value| value.as_integer());
-            if let Some(value) = value.filter(|value| (sequence.options.min..=sequence.options.max).contains(value)) {
-                *used = Some(used.map_or([value; 2], |[low, high]| [low.min(value), high.max(value)]));
-            }
-        }
     }
 
     async fn write(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
@@ -242,11 +208,9 @@ impl Writer<'_> {
             let stored =
                 stored.map_err(|cause| Error::corrupt(format!("a sequence's counter cannot be decoded: {cause}")))?;
             let mut counter = stored.unwrap_or_else(|| Counter::initial(sequence));
-            let columns = sequence.owned_by.and_then(|owner| self.serials.get(&owner.table));
-            let used = columns.and_then(|all| all.iter().find(|column| column.sequence.oid == sequence.oid)?.used);
             let before = counter.value.last_value;
             if !Broken::RecoversOldSequences.is_selected(recovery.broken) {
-                counter = advanced_counter(sequence, &counter, used.into_iter().flatten());
+                counter = advanced_counter(sequence, &counter, self.serials.of(sequence));
             }
             notes.add("sequence", format!("{} moves from {before} to {}", sequence.name, counter.value.last_value));
             let row = msgpack::encode(&counter);

@@ -34,18 +34,20 @@ async fn export(door: Door, receipts_before: i64) -> Result<Backup> {
 }
 
 pub(super) async fn export_with(Door { env, coordinator }: Door, options: ExportOptions) -> Result<Backup> {
-    let (mut export, contents) = Export::begin_with(coordinator.shard(), options).await?;
+    let (mut export, mut contents) = Export::begin_with(coordinator.shard(), options).await?;
     let (mut rows, mut failures) = (vec![Vec::new(); contents.parts.len()], 0_u32);
     loop {
         match export.next_page().await {
             Ok(Some(page)) => rows[page.part].extend(page.rows),
-            Ok(None) => return Ok(Backup { contents, rows, receipts_before: 0, faults: [0; 2] }),
+            Ok(None) => break,
             Err(error) if error.state() == SqlState::SNAPSHOT_TOO_OLD || failures == 50 => return Err(error),
             Err(error) if error.state().as_str().starts_with("XX") => return Err(error),
             Err(_) => failures += 1,
         }
         env.sleep(PAUSE).await;
     }
+    contents.catalog = export.final_catalog().map_or(contents.catalog, <[u8]>::to_vec);
+    Ok(Backup { contents, rows, receipts_before: 0, faults: [0; 2] })
 }
 
 async fn back_up_for_ever(mut client: Client, trace: Trace, made: Rc<RefCell<Vec<Backup>>>) {
@@ -227,5 +229,29 @@ fn row_ids_of_a_backup_from_a_faster_clock_are_not_given_again() {
         for door in machines.all.iter().flat_map(|machine| machine.doors()) {
             assert!(door.coordinator.shard().sequencer().shared().last() > ahead);
         }
+    });
+}
+
+#[test]
+fn a_single_node_grows_after_restoring_the_backup_of_a_recovered_cluster() {
+    use super::clock_tests::run_on;
+    const GROW: Restart = Restart { cores: 1, grows: true, stop_at: None, awaits_resize: true };
+    with_machines_of(Plan { nodes: 2, restarts: vec![GROW], errands: Vec::new(), ..plan(1) }, |scenario| async move {
+        let (Scenario { env, machines, .. }, single) = (&scenario, &scenario.machines.all[0]);
+        scenario.begin_with_table().await;
+        let multi = "CREATE TABLE m (k INT PRIMARY KEY, a INT) WITH (replication = 'multi')";
+        run_on(single, &["CREATE TABLE no_key (note TEXT)", multi, "INSERT INTO m VALUES (1, 0)"]).await;
+        let mut backup = export(single.door(0).expect("it serves"), 0).await.expect("a backup");
+        // A recovery adds an hour to the cluster's timestamps.
+        backup.contents.timestamp = Timestamp::from_millis(backup.contents.timestamp.millis() + 3_600_000);
+        run_on(single, &["DROP TABLE late, no_key, m"]).await;
+        env.spawn(TaskClass::Query, restore(scenario.client(100), backup)).await.expect("the restore ends");
+        let update = "UPDATE m SET a = a + 1 RETURNING a";
+        run_on(single, &[update]).await;
+        assert!(restarts::run(env, machines, &[GROW], Random::new(1, 12)).await);
+        scenario.operator(5).run(1, Vec::new(), Rc::default()).await;
+        scenario.operator(6).await_rest().await;
+        assert_eq!(scenario.trace.take().1, [""; 0]);
+        assert_eq!(run_on(&machines.all[1], &["SET distdb.write_quorum = 2", update]).await, "Int4(2)\nUPDATE 1");
     });
 }

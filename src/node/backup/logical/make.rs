@@ -135,24 +135,22 @@ fn copy(place: &Path, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result
 
     let name = name_of(taken_at, place)?;
     let partial = format!("{name}{PARTIAL}");
-    let (folder, catalog) = (place.join(&partial), catalog.unpack()?);
+    let folder = place.join(&partial);
     let mut store = Store::create(&folder, earlier)?;
-    let catalog = store.put(&catalog, backup_rows(&catalog).count() as u32)?;
-    let parts = parts.into_iter().map(|part| StoredPart { part, chunks: Vec::new() }).collect();
-    let mut manifest = Manifest { format, timestamp, taken_at, catalog, parts, skipped: skipped.unwrap_or_default() };
-    manifest.check_format(&folder)?;
+    let mut parts = Vec::from_iter(parts.into_iter().map(|part| StoredPart { part, chunks: Vec::new() }));
+    Manifest::check_format(format, &folder)?;
 
     let mut progress = Progress { done_bytes: 0, all_bytes: expected_bytes };
     let (mut number, mut current, mut cutter) = (0_u64, 0, Cutter::default());
-    let incomplete_tables = loop {
+    let (incomplete_tables, final_catalog) = loop {
         let page: Page = ask(post, &format!("/backup/read?backup={backup}&page={number}"))?;
         if page.part != Some(current) {
-            add_chunk(&mut manifest, current, &mut store, std::mem::take(&mut cutter).finish())?;
+            add_chunk(&mut parts, current, &mut store, std::mem::take(&mut cutter).finish())?;
         }
-        let Some(part) = page.part else { break page.incomplete_tables };
+        let Some(part) = page.part else { break (page.incomplete_tables, page.catalog) };
         let rows = page.rows.unpack()?;
         for row in backup_rows(&rows) {
-            add_chunk(&mut manifest, part, &mut store, cutter.push(row.map_err(invalid_response)?))?;
+            add_chunk(&mut parts, part, &mut store, cutter.push(row.map_err(invalid_response)?))?;
         }
         (number, current) = (number + 1, part);
         progress.done_bytes += rows.len() as u64;
@@ -160,6 +158,9 @@ fn copy(place: &Path, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result
         watch(progress)?;
     };
 
+    let (has_final_sequences, catalog) = (final_catalog.is_some(), final_catalog.unwrap_or(catalog).unpack()?);
+    let (catalog, skipped) = (store.put(&catalog, backup_rows(&catalog).count() as u32)?, skipped.unwrap_or_default());
+    let manifest = Manifest { format, timestamp, taken_at, catalog, parts, skipped, has_final_sequences };
     store.sync()?;
     manifest.write(&folder)?;
     let renamed = private::rename_in(place, &partial, &name);
@@ -177,9 +178,9 @@ fn copy(place: &Path, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result
     })
 }
 
-fn add_chunk(manifest: &mut Manifest, part: usize, store: &mut Store, cut: Option<(Vec<u8>, u32)>) -> Result<()> {
+fn add_chunk(parts: &mut [StoredPart], part: usize, store: &mut Store, cut: Option<(Vec<u8>, u32)>) -> Result<()> {
     let Some((rows, count)) = cut else { return Ok(()) };
-    let stored = manifest.parts.get_mut(part).ok_or_else(|| invalid_response("a page belongs to no table"))?;
+    let stored = parts.get_mut(part).ok_or_else(|| invalid_response("a page belongs to no table"))?;
     stored.chunks.push(store.put(&rows, count)?);
     Ok(())
 }

@@ -33,6 +33,9 @@ pub(super) struct Manifest {
     /// The tables of the catalog that were unavailable, and have no parts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<Part>,
+    /// The catalog's sequences were read after the rows of multi-leader tables.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_final_sequences: bool,
 }
 
 /// A table or index, and its chunks in key order.
@@ -94,13 +97,13 @@ impl Manifest {
             return Err(too_new(&path, &format!("version {}", version.escape_default()), VERSION));
         }
         let manifest: Manifest = serde_json::from_str(body).map_err(|cause| damaged(&path, &cause.to_string()))?;
-        manifest.check_format(&path)?;
+        Manifest::check_format(manifest.format, &path)?;
         let is_valid = manifest.chunks().all(Chunk::is_valid);
         is_valid.then_some(manifest).ok_or_else(|| damaged(&path, "it lists a chunk that cannot exist"))
     }
 
-    pub fn check_format(&self, path: &Path) -> Result<()> {
-        if self.format > FORMAT { Err(too_new(path, &format!("format {}", self.format), FORMAT)) } else { Ok(()) }
+    pub fn check_format(format: u32, path: &Path) -> Result<()> {
+        if format > FORMAT { Err(too_new(path, &format!("format {format}"), FORMAT)) } else { Ok(()) }
     }
 }
 

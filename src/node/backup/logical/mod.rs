@@ -15,6 +15,7 @@ mod chunks;
 mod make;
 mod manifest;
 mod restore;
+mod sequences;
 mod serve;
 mod table;
 

@@ -1,6 +1,6 @@
 //! `distdb restore` of a logical backup: sends its chunks to a running cluster, or to a node that runs inside the command.
 
-use super::{Post, invalid_response, manifest::Manifest, retry};
+use super::{Post, invalid_response, manifest::Manifest, retry, sequences::final_catalog};
 use crate::{
     base::ids::{ShardId, StorageId},
     config::NodeConfig,
@@ -65,7 +65,7 @@ pub fn restore_to_folder(folder: &Path, data: &Path, logs: &Path, watch: Watch) 
 }
 
 fn load(folder: &Path, manifest: &Manifest, target: Target<'_>, watch: Watch) -> Result<Loaded> {
-    let catalog = manifest.catalog.read(folder)?;
+    let catalog = final_catalog(folder, manifest)?;
     let restore = retry(|| target(RestoreStep::Begin { timestamp: manifest.timestamp }, &catalog))?;
     let restore = restore.ok_or_else(|| invalid_response("the restore has no name"))?;
     let finished = send_rows(folder, manifest, restore, target, watch)

@@ -64,6 +64,9 @@ pub(super) struct Page {
     pub rows: PackedRows,
     /// See [`Export::incomplete_tables`].
     pub incomplete_tables: Vec<String>,
+    /// See [`Export::final_catalog`]. An older node sends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catalog: Option<PackedRows>,
 }
 
 struct Session {
@@ -136,13 +139,13 @@ impl Exports {
             })?
         };
         let read = export.next_page().await;
-        let incomplete_tables = export.incomplete_tables();
+        let (incomplete_tables, catalog) = (export.incomplete_tables(), export.final_catalog().map(PackedRows::of));
         let mut sessions = self.sessions.borrow_mut();
         let session = sessions.get_mut(backup).ok_or_else(released)?;
         session.export = Some(export);
         session.last_page = match read? {
             Some(page) => Page { part: Some(page.part), rows: PackedRows::of(&page.rows), ..Page::default() },
-            None => Page { incomplete_tables, ..Page::default() },
+            None => Page { incomplete_tables, catalog, ..Page::default() },
         };
         session.next_page += 1;
         to_json(&session.last_page)

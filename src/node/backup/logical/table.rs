@@ -7,6 +7,7 @@ use super::{
     manifest::Manifest,
     restore::{Target, discard_after, in_batches, path_of, send_rows},
     retry,
+    sequences::final_catalog,
 };
 use crate::{
     base::{
@@ -41,29 +42,31 @@ pub fn restore_table(folder: &Path, choice: &TableChoice, post: Post<'_>, watch:
         if manifest.parts.is_empty() {
             return Err(not_saved(&choice.name));
         }
-        send_rows(folder, &manifest, restore, target, watch).map(|()| manifest.rows())
+        send_rows(folder, &manifest, restore, target, watch)?;
+        Ok((manifest.rows(), final_catalog(folder, &manifest)?))
     })
 }
 
-/// `fill` sends the rows of the backup's table with this id, and counts them.
+/// `fill` sends the rows of the backup's table with this id. It returns their number, and the catalog to publish the table from.
 fn stage_and_publish(
     catalog: &[u8],
     timestamp: Timestamp,
     choice: &TableChoice,
     post: Post<'_>,
-    fill: impl FnOnce(TableId, StorageId, Target<'_>) -> Result<u64>,
+    fill: impl FnOnce(TableId, StorageId, Target<'_>) -> Result<(u64, Vec<u8>)>,
 ) -> Result<(TableRestore, u64)> {
     let parameter = |name: &str, value: &str| format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
     let mut names = parameter("only", &choice.name);
     names.extend(choice.new_name.as_deref().map(|name| parameter("as", name)));
-    let take = |step: RestoreStep| -> Result<TableRestore> {
+    let take = |step: RestoreStep, catalog: &[u8]| -> Result<TableRestore> {
         let path = format!("{}{names}", path_of(step));
         serde_json::from_value(retry(|| post(&path, catalog))?).map_err(invalid_response)
     };
     let target =
         |step: RestoreStep, rows: &[u8]| -> Result<Option<StorageId>> { post(&path_of(step), rows).map(|_| None) };
-    let TableRestore { restore, table, notes, .. } = take(RestoreStep::Begin { timestamp })?;
-    let done = fill(table, restore, &target).and_then(|rows| Ok((take(RestoreStep::Finish { restore })?, rows)));
+    let TableRestore { restore, table, notes, .. } = take(RestoreStep::Begin { timestamp }, catalog)?;
+    let done = fill(table, restore, &target)
+        .and_then(|(rows, catalog)| Ok((take(RestoreStep::Finish { restore }, &catalog)?, rows)));
     let (mut done, rows) = done.map_err(|error| discard_after(error, restore, &target))?;
     done.notes = done.notes.or(notes);
     Ok((done, rows))
@@ -106,7 +109,7 @@ fn from_node(node: &Node, choice: &TableChoice, post: Post<'_>) -> Result<(Table
             let step = RestoreStep::Write { restore, table, index };
             in_batches([Ok(page.rows)], |rows| retry(|| target(step, rows)).map(drop))?;
         }
-        Ok(count)
+        Ok((count, contents.catalog.clone()))
     })
 }
 
