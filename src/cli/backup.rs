@@ -81,7 +81,7 @@ impl Backup {
             || options != logical::ExportOptions::default()
             || cluster.is_ok_and(|cluster| cluster.get("partitions").is_some())
         {
-            let post = |path: &str, body: &[u8]| http::post_bytes(address, path, body.to_vec());
+            let post = |path: &str, body: &[u8]| http::post_bytes(address, path, body.to_vec()).inspect(show_warning);
             let made = with_bar("copying", |watch| logical::make_with(&place, keep, &options, &post, watch))?;
             warn_of_damage(&made.damage);
             made.incomplete_tables.iter().for_each(|table| complain(&say("warning", &incomplete(table))));
@@ -95,6 +95,13 @@ impl Backup {
         warn_of_damage(&made.damage);
         show(&render(&made));
         Ok(())
+    }
+}
+
+/// Prints the warning in a node's answer, as for a past time at which the clocks were wrong.
+fn show_warning(answer: &serde_json::Value) {
+    if let Some(message) = answer["warning"].as_str() {
+        complain(&say("warning", &Error::new(SqlState::WARNING, message.to_owned())));
     }
 }
 

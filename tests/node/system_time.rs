@@ -1,13 +1,13 @@
 //! AS OF SYSTEM TIME and `backup --as-of`, on a single node and on three.
 
 use crate::{
-    backup::{done, refused, text},
+    backup::{distdb, done, refused, text},
     cluster::{self, PATIENCE, Plan, ask},
     harness::{Folder, Node},
     scaling::wait_for_resize,
 };
 use postgres::{Client, SimpleQueryMessage};
-use std::time::Instant;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const SETUP: &str = "
 CREATE TYPE mood AS ENUM ('calm', 'cross')
@@ -269,4 +269,22 @@ fn mistakes_in_a_cluster_are_undone_after_a_crash() {
     let time = make_mistakes(&nodes[0]);
     nodes.remove(0).kill();
     undo_mistakes(&plan.start(0).join().unwrap(), &time);
+}
+
+#[test]
+fn a_backup_of_a_time_without_a_sample_warns() {
+    let (folder, backups) = (Folder::new(), Folder::new());
+    let node = folder.start();
+    run_on(&node, "CREATE TABLE t (k int)").unwrap();
+    set_retention(&node, "3600");
+    readable_time(&mut node.connect(), &["t"]);
+    node.kill();
+    std::thread::sleep(Duration::from_secs(1));
+    let stopped = UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+    let node = folder.start();
+    let time = run_on(&node, &format!("SELECT to_timestamp({stopped})")).unwrap();
+    let (place, port) = (backups.path().join("backups"), node.http_port.to_string());
+    let output = distdb(&["backup", text(&place), "--http-port", &port, "--as-of", &time]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && said.contains("may lack earlier commits"), "{said}");
 }

@@ -122,7 +122,7 @@ fn ask<T: DeserializeOwned>(post: Post<'_>, path: &str) -> Result<T> {
 }
 
 fn copy(place: &Path, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result<Made> {
-    let Begun { backup, format, timestamp, taken_at, as_of, catalog, parts, skipped } = begun;
+    let Begun { backup, format, timestamp, taken_at, as_of, catalog, parts, skipped, .. } = begun;
     if as_of.is_some() {
         check_none_later(place, taken_at)?;
     }

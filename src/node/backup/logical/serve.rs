@@ -6,6 +6,7 @@ use crate::{
     coordinator::{Export, ExportOptions, Part},
     env::TaskClass,
     error::{Error, Result},
+    kv::history,
     node::folder::FORMAT,
     observe::metrics::Registry,
     shard::Shard,
@@ -49,6 +50,9 @@ pub(super) struct Begun {
     /// The past time that was asked for. An older node ignores that parameter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<String>,
+    /// Why the data may be older than that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     pub catalog: PackedRows,
     pub parts: Vec<Part>,
     /// Present if the request allowed skipping. An older node ignores that parameter.
@@ -92,6 +96,10 @@ impl Exports {
     pub async fn begin(&self, shard: &Shard, options: ExportOptions) -> Result<Value> {
         let (may_skip, past) = (options.skips_unavailable, options.as_of_micros);
         let (env, (export, contents)) = (shard.env().clone(), Export::begin_with(shard, options).await?);
+        let warning = match past {
+            Some(micros) => history::warning(shard.kv(), micros).await?,
+            None => None,
+        };
         if self.sessions.borrow().len() >= BACKUPS_MAX {
             let error = Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many backups are running on this node");
             return Err(error.with_hint("Wait for one to end. An interrupted backup counts for 90 seconds."));
@@ -115,7 +123,8 @@ impl Exports {
         shard.tasks().spawn(TaskClass::Background, expire);
         let (timestamp, catalog) = (contents.timestamp, PackedRows::of(&contents.catalog));
         let (skipped, as_of) = (may_skip.then_some(contents.skipped), past.map(system_time::show));
-        to_json(&Begun { backup, format: FORMAT, timestamp, taken_at, as_of, catalog, parts: contents.parts, skipped })
+        let (parts, warning) = (contents.parts, warning.map(|warning| warning.message().to_owned()));
+        to_json(&Begun { backup, format: FORMAT, timestamp, taken_at, as_of, warning, catalog, parts, skipped })
     }
 
     /// The next page, or the last one again.

@@ -11,7 +11,14 @@ pub mod sampler;
 
 use super::{Kv, Transaction, outcomes::with_retries};
 use crate::{
-    base::{ids::TabletId, key, sqlstate::SqlState, system_time::show, time::Timestamp},
+    base::{
+        boxed::{Boxed, boxed},
+        ids::TabletId,
+        key,
+        sqlstate::SqlState,
+        system_time::show,
+        time::Timestamp,
+    },
     catalog::{
         self, Keyspace, SYSTEM_PREFIX, Table,
         past::{Imprecision, PastCatalog, PastTime},
@@ -34,11 +41,23 @@ const SAMPLE_POLL: Duration = Duration::from_millis(50);
 
 /// The catalog at a time in microseconds since the Unix epoch, with an open snapshot. Fails with 72000 outside the window.
 pub async fn open(kv: &Kv, micros: i64) -> Result<(PastCatalog, Snapshot)> {
-    let (Sample { snapshot, unsealed, .. }, imprecision) = with_retries(kv, async || find(kv, micros).await).await?;
-    let time = PastTime { micros, snapshot, imprecision };
+    let (time, unsealed) = resolve(kv, micros).await?;
     let pinned = pin(kv, time).await?;
-    let catalog = catalog::from_rows(with_retries(kv, async || catalog_rows(kv, snapshot).await).await?)?;
+    let catalog = catalog::from_rows(with_retries(kv, async || catalog_rows(kv, time.snapshot).await).await?)?;
     Ok((PastCatalog { time, catalog, unsealed }, pinned))
+}
+
+/// The [warning](PastTime::warning) for a time that [`open`] has found.
+pub async fn warning(kv: &Kv, micros: i64) -> Result<Option<Error>> {
+    Ok(resolve(kv, micros).await?.0.warning())
+}
+
+/// The snapshot that stands for a time, and its unsealed tablets.
+fn resolve(kv: &Kv, micros: i64) -> Boxed<'_, Result<(PastTime, Vec<TabletId>)>> {
+    boxed(async move {
+        let (sample, imprecision) = with_retries(kv, async || find(kv, micros).await).await?;
+        Ok((PastTime { micros, snapshot: sample.snapshot, imprecision }, sample.unsealed))
+    })
 }
 
 /// Opens the snapshot of a time that [`open`] has found, unless it has expired since.
