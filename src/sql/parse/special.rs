@@ -227,6 +227,6 @@ fn stands_alone(parser: &Parser<'_>) -> bool {
     let before = parser.get_current_token();
     let begins = before.token == Token::Eq || peek(parser, 0) == "default" && matches!(tokens::text(before), "(" | ",");
     let ends = parser.peek_nth_token_ref(1).token == Token::EOF
-        || matches!(peek(parser, 1), ")" | "," | "where" | "from" | "returning");
+        || matches!(peek(parser, 1), ")" | "," | "where" | "from" | "returning" | "when");
     begins && ends
 }
