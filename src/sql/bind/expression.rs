@@ -386,13 +386,16 @@ impl Binder<'_> {
             });
             results.push((self.expression(result, scope)?, result.start()));
         }
-        let has_else = otherwise.is_some();
-        if let Some(otherwise) = otherwise {
-            // PostgreSQL lets ELSE speak first when it looks for the common type.
-            results.insert(0, (self.expression(otherwise, scope)?, otherwise.start()));
-        }
+        // A missing ELSE counts as ELSE NULL, so the result has no length or precision.
+        let fallback = match otherwise {
+            Some(otherwise) => (self.expression(otherwise, scope)?, otherwise.start()),
+            None => (Expr::Literal { value: Value::Null, data_type: UNKNOWN }, Span::empty()),
+        };
+        // PostgreSQL lets ELSE speak first when it looks for the common type.
+        results.insert(0, fallback);
         let (mut results, data_type) = self.unify(results, "CASE")?;
-        let otherwise = has_else.then(|| Box::new(results.remove(0)));
+        let fallback = results.remove(0);
+        let otherwise = otherwise.map(|_| Box::new(fallback));
         Ok(shared.around(Expr::Case { branches: tests.into_iter().zip(results).collect(), otherwise, data_type }))
     }
 
