@@ -178,7 +178,7 @@ impl Connection {
         let actor = self.login.actor(&self.settings, catalog);
         match self.definer.map(|definer| catalog.roles().get(definer)) {
             None => actor,
-            Some(Some(role)) => Actor { role: role.id, name: &role.name, ..actor },
+            Some(Some(role)) => Actor { role: role.id, name: self.login.shown_name(catalog, role), ..actor },
             Some(None) => Actor { role: RoleId::NOBODY, ..actor },
         }
     }

@@ -83,6 +83,11 @@ impl Login {
         self.role == RoleId::ADMINISTRATOR && settings.role().is_none() && settings.session_authorization() == self.name
     }
 
+    /// On a node without passwords, the administrator is shown under the name that the client gave.
+    pub fn shown_name<'a>(&'a self, catalog: &Catalog, role: &'a Role) -> &'a str {
+        self.switched::<()>(catalog, &self.name, Ok(role)).1
+    }
+
     /// The id and the shown name of the role that `name` has led to.
     fn switched<'a, E>(&self, catalog: &Catalog, name: &'a str, found: Result<&'a Role, E>) -> (RoleId, &'a str) {
         match found {
