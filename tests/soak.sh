@@ -30,11 +30,14 @@ shortcuts() {
   done
 }
 
-# writes SEED COUNT: so many scripts of random writes against PostgreSQL on one node, and as many others on three.
+# writes SEED COUNT: so many scripts of random writes, and of sessions with and without shortcuts, against PostgreSQL on one node.
+# Then as many others on three.
 writes() (
   source tests/servers.sh
   compare() {
-    "$work/python/bin/python" -B tools/differential/run.py "$addresses" "$postgres_address" --seed "$1" --writes "$2" || status=1
+    for mode in --writes --shortcuts; do
+      "$work/python/bin/python" -B tools/differential/run.py "$addresses" "$postgres_address" --seed "$1" $mode "$2" || status=1
+    done
     stop_nodes
   }
   python3 -m venv "$work/python" && "$work/python/bin/pip" install -q 'psycopg[binary]==3.3.11' && start_postgres &&
