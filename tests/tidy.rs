@@ -119,7 +119,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
             &["ddl", "vacuum", "partitions", "backup"],
             &["routines"],
             &["session", "verify"],
-            &["key_value", "monitor", "access", "lost_writes", "time_zones", "empty_indexes", "mod"],
+            &["key_value", "monitor", "access", "lost_writes", "index_rebuilds", "mod"],
         ],
     ),
 ];

@@ -84,6 +84,9 @@ features! {
     RowSecurity = 22, "row_security";
     /// Exclusion constraints, statistics objects, and the SQL of PostgreSQL 16 to 18.
     RecentSql = 23, "recent_sql";
+    /// Indexes record the revision of the functions that computed their keys. `citext` has collations, and an ICU keyword can turn
+    /// off a default of its language.
+    CorrectedKeys = 24, "corrected_keys";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

@@ -43,6 +43,7 @@ pub mod system_time;
 pub mod text;
 pub mod time;
 pub mod types;
+pub mod unicode;
 pub mod value;
 pub mod varint;
 pub mod wall_clock;

@@ -15,8 +15,8 @@ mod access;
 mod backup;
 mod ddl;
 mod dml;
-mod empty_indexes;
 mod execution;
+pub mod index_rebuilds;
 mod jobs;
 mod key_value;
 mod lost_writes;
@@ -25,7 +25,6 @@ mod partitions;
 pub(crate) mod routines;
 mod session;
 mod state;
-pub mod time_zones;
 pub(crate) mod vacuum;
 mod verify;
 
@@ -296,7 +295,6 @@ impl Coordinator {
     pub fn reshape(&self) {
         jobs::start_partition_jobs(&self.0);
         lost_writes::start(&self.0);
-        self.0.shard.env().spawn(TaskClass::Background, time_zones::run(Rc::downgrade(&self.0))).detach();
-        self.0.shard.env().spawn(TaskClass::Background, empty_indexes::run(Rc::downgrade(&self.0))).detach();
+        self.0.shard.env().spawn(TaskClass::Background, index_rebuilds::run(Rc::downgrade(&self.0))).detach();
     }
 }

@@ -17,7 +17,7 @@ use crate::{
         limits::{KEY_BYTES_MAX, RECORD_ENCODED_KEY_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX, ROW_BYTES_MAX},
         row,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{DataType, Order, TypeKind},
         value::Value,
         write::{Write, WriteKind, check_row_bytes},
     },
@@ -240,6 +240,16 @@ impl<'a> Layout<'a> {
         (!is_distinct).then(|| assemble(self.table, index.id, partition, &columns)).transpose()
     }
 
+    /// A key in a unique index that all nodes compute alike, and whose lock can stand for all of its values.
+    pub fn common_key(&self, index: &Index) -> Result<Vec<u8>> {
+        let mut columns = Vec::new();
+        for part in &index.columns {
+            let data_type = self.table.key_type(index, part);
+            key::encode_value(&Value::Null, data_type, part.descending, part.nulls_first, &mut columns);
+        }
+        assemble(self.table, index.id, key::partition_of(&columns, self.buckets), &columns)
+    }
+
     /// The values of a row in the keys of an index.
     pub fn key_values(&self, index: &Index, values: &[Value]) -> Result<Vec<Value>> {
         let value = |part: &crate::catalog::IndexColumn| match part.expression() {
@@ -264,6 +274,9 @@ impl<'a> Layout<'a> {
             };
             let field = index.expression.as_ref().map(|expression| expression.evaluate(value));
             let value = field.as_ref().unwrap_or(value);
+            if !index.collated.is_empty() {
+                check_text_length(self.table, value, data_type)?;
+            }
             null |= matches!(value, Value::Null);
             key::encode_value(value, data_type, part.descending, part.nulls_first, &mut columns);
         }
@@ -323,8 +336,14 @@ pub fn row_key_of(table: &Table, buckets: u16, columns: &[u8]) -> Result<Vec<u8>
     assemble(table, IndexId::PRIMARY, key::partition_of(table.partition_key(columns), buckets), columns)
 }
 
-fn assemble(table: &Table, index: IndexId, partition: PartitionId, columns: &[u8]) -> Result<Vec<u8>> {
-    let length = key::PREFIX_BYTES + columns.len();
+/// A collated key holds its text, so one that is too long is refused before the work of making its sort key.
+fn check_text_length(table: &Table, value: &Value, data_type: DataType) -> Result<()> {
+    let text = value.as_text().filter(|text| text.len() > KEY_BYTES_MAX && data_type.rules().is_some());
+    text.map_or(Ok(()), |text| check_key_length(table, Order::uncollated(data_type).key(text.as_bytes()).len()))
+}
+
+#[inline]
+fn check_key_length(table: &Table, length: usize) -> Result<()> {
     let length_max = if table.has_record_limits() { RECORD_ENCODED_KEY_BYTES_MAX } else { KEY_BYTES_MAX };
     if length > length_max {
         return Err(Error::new(
@@ -334,6 +353,12 @@ fn assemble(table: &Table, index: IndexId, partition: PartitionId, columns: &[u8
         .with_detail(format!("The maximum is {length_max} bytes."))
         .with_hint("Index a shorter column, or a hash of the value."));
     }
+    Ok(())
+}
+
+fn assemble(table: &Table, index: IndexId, partition: PartitionId, columns: &[u8]) -> Result<Vec<u8>> {
+    let length = key::PREFIX_BYTES + columns.len();
+    check_key_length(table, length)?;
     let mut bytes = Vec::with_capacity(length);
     bytes.extend_from_slice(&key::prefix(table.storage, index, partition));
     bytes.extend_from_slice(columns);

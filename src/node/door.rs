@@ -10,7 +10,7 @@ use crate::{
         sqlstate::SqlState,
     },
     config::NodeConfig,
-    coordinator::{Coordinator, time_zones},
+    coordinator::{Coordinator, index_rebuilds},
     env::{
         Env, process_id,
         queue::{self, Sender},
@@ -127,7 +127,7 @@ pub fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
     let silent = silent.map(|core| json!({ "core": core, "problem": "the core does not respond", "remedy": null }));
     let reported = reported.chain(super::backup::unfinished_restore(shard));
     let of_node = |trouble: Error| json!({ "core": null, "problem": trouble.message(), "remedy": trouble.hint() });
-    let reported = reported.chain(time_zones::troubles(shard).into_iter().map(of_node));
+    let reported = reported.chain(index_rebuilds::troubles(shard).into_iter().map(of_node));
     reported.chain(silent).collect()
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [byte-keys] [empty-gin] [gin] [text-search] [locks] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [byte-keys] [empty-gin] [old-keys] [corrected-keys] [gin] [text-search] [locks] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -166,6 +166,37 @@ def fill_empty_gin(node: Node) -> list[str]:
         CREATE INDEX by_gated ON post USING gin (gated(tags));
         CREATE INDEX by_raw ON post USING gin ((raw::jsonb));""")
     return [f"SELECT count(*), sum(id) FROM post WHERE {it}" for it in ["doc @> '{\"n\": 3}'", "body LIKE '%t 177%'"]]
+
+
+def fill_old_keys(node: Node) -> list[str]:
+    """Indexes with keys that later releases compute differently. Only release 4e918e08 makes this fixture."""
+    node.sql("""
+        CREATE FUNCTION third(x numeric) RETURNS numeric IMMUTABLE LANGUAGE plpgsql AS
+            'BEGIN x := x / 3; RETURN round(x * 300, 2); END';
+        CREATE EXTENSION unaccent; CREATE TEXT SEARCH CONFIGURATION plain (COPY = simple);
+        ALTER TEXT SEARCH CONFIGURATION plain ALTER MAPPING FOR word WITH unaccent, simple;
+        CREATE COLLATION danish (provider = icu, locale = 'da-u-kf-false');
+        CREATE TABLE item (id int PRIMARY KEY, price numeric(8, 2), doc jsonb, name text);
+        INSERT INTO item SELECT g, g, '{"a": [true]}', 'Ä' || g FROM generate_series(1, 600) g;
+        UPDATE item SET name = 'a' || repeat(U&'\\0301\\0F71\\0323\\0F72', 100) WHERE id = 600;
+        CREATE UNIQUE INDEX by_third ON item (third(price));
+        CREATE INDEX by_path ON item (id) WHERE doc @@ 'strict $.**[*] == true';
+        CREATE INDEX by_lexemes ON item USING gin (to_tsvector('plain', name));
+        CREATE UNIQUE INDEX unaffected ON item (lower(name), (price::numeric), name COLLATE danish);
+        CREATE TABLE word (id int PRIMARY KEY, t text COLLATE "tr-x-icu", n int DEFAULT 0);
+        INSERT INTO word SELECT g, 'I' || g FROM generate_series(1, 600) g;
+        INSERT INTO word VALUES (0, 'ı1');
+        CREATE UNIQUE INDEX by_lower ON word (lower(t)) INCLUDE (n); ANALYZE;""")
+    return ["SELECT id FROM item WHERE third(price) = 300", "SELECT 'a' < 'A' COLLATE danish"]
+
+
+def fill_corrected_keys(node: Node) -> list[str]:
+    """What the feature corrected_keys stores."""
+    node.sql("""
+        CREATE EXTENSION citext; CREATE COLLATION danish (provider = icu, locale = 'da-u-kf-false');
+        CREATE TABLE word (t text COLLATE danish UNIQUE, c citext COLLATE "de-x-icu" UNIQUE);
+        CREATE INDEX ON word (upper(t)); INSERT INTO word VALUES ('A', 'ä'), ('a', 'B');""")
+    return [f"SELECT * FROM word {it}" for it in ["ORDER BY t", "ORDER BY c", "WHERE c = 'b'"]]
 
 
 WORDS = """CREATE TABLE word (id int PRIMARY KEY, t text COLLATE "de-x-icu"); CREATE UNIQUE INDEX by_t ON word (t);
@@ -429,7 +460,7 @@ def make(binary, kind):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
-                       "gin": fill_gin, "empty-gin": fill_empty_gin,
+                       "gin": fill_gin, "empty-gin": fill_empty_gin, "old-keys": fill_old_keys, "corrected-keys": fill_corrected_keys,
                        "defaults": fill_defaults, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent,
@@ -455,8 +486,8 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "definitions", "policies", "defaults", "text-search", "locks", "replication", "rebuilt"]
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin"}:
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "corrected-keys", "definitions", "policies", "defaults", "text-search", "locks", "replication", "rebuilt"]
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
         make(os.path.abspath(sys.argv[1]), kind)

@@ -205,6 +205,42 @@ fn the_empty_gin_indexes_of_a_release_are_filled_under_writes_and_across_a_resta
 }
 
 #[test]
+fn indexes_whose_keys_were_corrected_stay_unique_and_are_rebuilt() {
+    use crate::{gin::verify, partitions::eventually};
+    let (folder, expected) = unpack("2-old-keys.tar.xz");
+    let node = start(folder.path(), &expected.nodes).remove(0);
+    let is_duplicate = |sql: &str| {
+        let mut errors = (0..20).map(|_| node.connect().batch_execute(sql).expect_err(sql));
+        errors.any(|error| error.code().unwrap().code() == "23505")
+    };
+    let uses = |sql: &str, index: &str| rows(&node, &format!("EXPLAIN {sql}")).concat().contains(index);
+    let by_third = "SELECT id FROM item WHERE third(price) = 100";
+    assert_eq!(rows(&node, by_third), ["1"]);
+    assert!(is_duplicate("INSERT INTO item VALUES (0, 1)"));
+    eventually("the rebuild", || uses(by_third, "by_third"));
+    assert_eq!(rows(&node, by_third), ["1"]);
+
+    // Rows 0 and 1 have the same key now, so this index stays outdated. The entry of `I2` is `i2`, and its key is `ı2`.
+    let by_lower = "SELECT id FROM word WHERE lower(t) = 'ı2'";
+    assert_eq!((uses(by_lower, "by_lower"), rows(&node, by_lower)), (false, vec!["2".to_owned()]));
+    assert!(node.http("GET", "/health").1.contains("by_lower"));
+    assert!(
+        is_duplicate("INSERT INTO word VALUES (-1, 'I2')") && is_duplicate("UPDATE word SET t = 'ı2' WHERE id = 9")
+    );
+    assert!(is_duplicate("INSERT INTO word VALUES (-1, 'new'), (-2, 'NEW')"));
+    rows(&node, "INSERT INTO word VALUES (-2, 'i2'); DELETE FROM word WHERE id = 3; INSERT INTO word VALUES (3, 'I3')");
+    let upsert = "INSERT INTO word VALUES (-3, 'I4'), (-4, 'i4') ON CONFLICT (lower(t))";
+    assert_eq!(rows(&node, &format!("{upsert} DO NOTHING RETURNING id")), ["-4"]);
+    assert_eq!(rows(&node, &format!("{upsert} DO UPDATE SET n = 1 RETURNING id")), ["4", "-4"]);
+    rows(&node, "DELETE FROM word WHERE id = 0");
+    eventually("the last rebuild", || !node.http("GET", "/health").1.contains("was built with"));
+    assert!(uses(by_lower, "by_lower") && !verify(&node).contains("by_"));
+    assert_eq!(rows(&node, "SELECT count(*) FROM pg_indexes WHERE tablename IN ('item', 'word')"), ["7"]);
+    let (_, log) = node.terminate();
+    assert!(log.contains("by_path") && log.contains("by_lexemes") && !log.contains("unaffected"), "{log}");
+}
+
+#[test]
 fn an_older_index_keeps_its_byte_order_until_it_is_rebuilt() {
     let (folder, expected) = unpack("2-byte-keys.tar.xz");
     let nodes = start(folder.path(), &expected.nodes);

@@ -18,7 +18,6 @@ const VISITS: &str = "
     CREATE UNIQUE INDEX by_time ON visit ((at AT TIME ZONE 'Europe/Berlin'))";
 const DUPLICATE: &str = "INSERT INTO visit VALUES (2, '2030-01-15 12:00+00')";
 const LOOKUP: &str = "SELECT id FROM visit WHERE at AT TIME ZONE 'Europe/Berlin' = '2030-01-15 21:00'";
-const OTHER_RULES: SqlState = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
 
 /// The shell command that selects a release in which Berlin has the time of Tokyo.
 fn new_rules(folder: &Folder) -> String {
@@ -79,14 +78,16 @@ fn new_rules_rebuild_the_dependent_indexes_and_flag_one_with_duplicates() {
     node.kill();
 
     let node = Node::start_under(&new_rules(&folder), folder.path().join("data"), &[]).unwrap();
+    assert_fails(&mut node.connect(), DUPLICATE, &SqlState::UNIQUE_VIOLATION);
     await_health(&node, |health| health.contains("one_a_day") && !health.contains("public.by_"));
     let mut client = node.connect();
     assert_rebuilt(&mut client);
     let both = "SELECT at::text FROM daily WHERE (at AT TIME ZONE 'Europe/Berlin')::date = '2030-01-16'";
     assert_eq!(client.query(both, &[]).unwrap().len(), 2);
-    for change in ["INSERT INTO daily VALUES (now())", "UPDATE daily SET at = NULL", "DELETE FROM daily"] {
-        assert_fails(&mut client, change, &OTHER_RULES);
+    for change in ["INSERT INTO daily VALUES ('2030-01-15 02:00+00')", "DELETE FROM daily WHERE at < '1970-02-01'"] {
+        ask(&mut client, |client| client.batch_execute(change));
     }
+    assert_fails(&mut client, "INSERT INTO daily VALUES ('2030-01-16 03:00+00')", &SqlState::UNIQUE_VIOLATION);
     assert_fails(&mut client, "REINDEX TABLE daily", &SqlState::UNIQUE_VIOLATION);
     let report = verify(&node);
     assert!(report.contains("\"one_a_day\" was built with") && report.contains("\n1 fault found"), "{report}");
@@ -103,7 +104,7 @@ fn new_rules_rebuild_the_dependent_indexes_and_flag_one_with_duplicates() {
 }
 
 #[test]
-fn a_node_with_other_rules_computes_no_keys_until_the_cluster_agrees() {
+fn nodes_with_different_rules_keep_a_table_writable_and_unique() {
     let plan = Plan::new();
     let rules = new_rules(&plan.folder);
     let starting = [plan.start(0), plan.start_under(rules.clone(), 1), plan.start_under(rules.clone(), 2)];
@@ -113,13 +114,19 @@ fn a_node_with_other_rules_computes_no_keys_until_the_cluster_agrees() {
     ask(&mut on_old, |client| client.batch_execute(VISITS));
     await_health(&new, |health| health.contains("by_time") && health.contains("node0 has"));
     assert_fails(&mut on_old, DUPLICATE, &SqlState::UNIQUE_VIOLATION);
-    assert_fails(&mut on_new, DUPLICATE, &OTHER_RULES);
-
-    ask(&mut on_new, |client| client.batch_execute("REINDEX INDEX CONCURRENTLY by_time"));
     assert_fails(&mut on_new, DUPLICATE, &SqlState::UNIQUE_VIOLATION);
-    assert_fails(&mut on_old, DUPLICATE, &OTHER_RULES);
+
+    // The index is current for one node only, until the other withdraws it.
     ask(&mut on_old, |client| client.batch_execute("REINDEX INDEX by_time"));
-    assert_fails(&mut on_new, DUPLICATE, &OTHER_RULES);
+    let insert = |id: i32, year: i32| format!("INSERT INTO visit VALUES ({id}, '{year}-01-15 12:00+00')");
+    ask(&mut on_new, |client| client.batch_execute(&insert(-1, 2040)));
+    assert_fails(&mut on_old, &insert(-2, 2040), &SqlState::UNIQUE_VIOLATION);
+    let plan_of_old = ask(&mut on_old, |client| client.query(&format!("EXPLAIN {LOOKUP}"), &[]));
+    assert!(plan_of_old.iter().all(|line| !line.get::<_, &str>(0).contains("by_time")));
+    // Equal rows have different keys on the two nodes, and the second writer must still wait.
+    ask(&mut on_old, |client| client.batch_execute(&format!("ROLLBACK; BEGIN; {}", insert(-3, 2041))));
+    let impatient = format!("SET LOCAL lock_timeout = 100; {}", insert(-4, 2041));
+    assert_fails(&mut on_new, &impatient, &SqlState::LOCK_NOT_AVAILABLE);
 
     drop(on_old);
     old.terminate();

@@ -139,7 +139,7 @@ impl Dictionary {
         fiber::charge(100 + 20 * word.len());
         // Letter by letter and in every database alike, since indexes store the result.
         let lower: Cow<'_, str> = match word.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
-            true => word.chars().map(|letter| letter.to_lowercase().next().unwrap_or(letter)).collect(),
+            true => word.chars().map(crate::base::types::simple_lower).collect(),
             false => word.into(),
         };
         if lower.is_empty() || self.stop_words.is_some_and(|it| it.stop_words().binary_search(&&*lower).is_ok()) {

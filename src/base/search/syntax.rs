@@ -132,7 +132,9 @@ impl<'t> Cursor<'t> {
             return false;
         };
         let mut following = after.chars();
-        let ends_word = following.next().is_some_and(|next| !next.is_alphanumeric() && !matches!(next, '-' | '_'));
+        let ends_word = following
+            .next()
+            .is_some_and(|next| !crate::base::unicode::is_alphanumeric(next) && !matches!(next, '-' | '_'));
         let is_operator = ends_word && following.any(|next| !is_space(next));
         if is_operator {
             self.rest = after;

@@ -3,7 +3,7 @@
 //! Each rule takes an offset and gives the end of what it recognizes. Where several apply, the first one wins. A URL and a hyphenated
 //! word are followed by their parts, so tokens can overlap. Indexes store the results, so the rules never change.
 
-use crate::base::fiber;
+use crate::base::{fiber, unicode};
 use std::sync::Arc;
 use unicode_normalization::char::is_combining_mark;
 use unicode_width::UnicodeWidthChar;
@@ -94,8 +94,8 @@ const ADDRESS_DEPTH_MAX: u8 = 4;
 
 /// The digits of other scripts count as letters; fractions and superscripts do not.
 fn is_letter(character: char) -> bool {
-    character.is_alphabetic()
-        || matches!(character, '\u{660}'..='\u{1C59}' | '\u{A620}'..='\u{FF19}') && character.is_numeric()
+    unicode::is_alphabetic(character)
+        || matches!(character, '\u{660}'..='\u{1C59}' | '\u{A620}'..='\u{FF19}') && unicode::is_numeric(character)
 }
 
 fn is_alphanumeric(character: char) -> bool {

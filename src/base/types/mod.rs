@@ -9,6 +9,7 @@ mod described;
 mod facts;
 mod functions;
 pub mod interval;
+mod long_sort_key;
 mod names;
 mod row_order;
 mod shapes;
@@ -258,7 +259,7 @@ impl TypeKind {
 
     /// Types that can have a collation.
     pub fn is_collatable(self) -> bool {
-        matches!(self, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name)
+        matches!(self, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name) || self.is_citext()
     }
 
     /// `citext`, under any case rules.

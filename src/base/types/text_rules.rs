@@ -2,15 +2,15 @@
 //!
 //! The number is stored in databases, collations and indexes, and travels in plans, so its bits never change their meaning.
 
-use super::Collation;
-use crate::base::fiber;
+use super::{Collation, long_sort_key};
+use crate::base::{fiber, unicode};
 use icu_collator::{
     CollatorBorrowed,
     options::{AlternateHandling, CollatorOptions, Strength},
 };
 use icu_locale_core::Locale;
 use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
+use std::{cell::RefCell, rc::Rc};
 
 /// The number of the built-in collation with the order of the language; zero for the order of the bytes.
 const LANGUAGE: u32 = (1 << 9) - 1;
@@ -36,6 +36,14 @@ const STRENGTHS: [(&str, Strength); 4] = [
 /// A place in [`VARIANTS`].
 const VARIANT_SHIFT: u32 = 17;
 const VARIANTS: [&str; 6] = ["standard", "phonebk", "trad", "pinyin", "stroke", "emoji"];
+const VARIANT: u32 = 7 << VARIANT_SHIFT;
+/// Its options are those of the root order in every language.
+const EMOJI: u32 = 5 << VARIANT_SHIFT;
+/// The standard variant, without the language's defaults for [`UPPER_FIRST`] and [`SHIFTED`]. Needs the feature `corrected_keys`.
+const WITHOUT_DEFAULTS: u32 = 6 << VARIANT_SHIFT;
+
+/// The sort key of a text up to this length takes less than a slice of work.
+const SHORT_TEXT_BYTES_MAX: usize = 256;
 
 /// How many collators with options a thread keeps.
 const COLLATORS_MAX: usize = 8;
@@ -43,7 +51,7 @@ const COLLATORS_MAX: usize = 8;
 const VERSIONS_MAX: usize = 256;
 
 thread_local! {
-    static COLLATORS: RefCell<Vec<(TextRules, Option<CollatorBorrowed<'static>>)>> = const { RefCell::new(Vec::new()) };
+    static COLLATORS: RefCell<Vec<(TextRules, Option<Rc<CollatorBorrowed<'static>>>)>> = const { RefCell::new(Vec::new()) };
     static VERSIONS: RefCell<Vec<(TextRules, u64)>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -113,9 +121,15 @@ impl TextRules {
         }
         let mut bits = TextRules::of(language_collation(language, region)?).0;
         let mut words = keywords.split('-').filter(|word| !word.is_empty()).peekable();
+        let mut options: Vec<(&str, &str)> = Vec::new();
         while let Some(key) = words.next() {
-            // A key has two letters, and its value more.
-            bits |= match (key, words.next_if(|word| word.len() > 2).unwrap_or("true")) {
+            // A key has two letters, and its value more. Only its first value counts.
+            let option = (key, words.next_if(|word| word.len() > 2).unwrap_or("true"));
+            if options.iter().any(|(earlier, _)| *earlier == key) {
+                continue;
+            }
+            options.push(option);
+            bits |= match option {
                 ("kn" | "kf" | "kc" | "kb", "false") | ("ka", "noignore") => 0,
                 ("kn", "true") => NUMERIC,
                 ("kf", "upper") => UPPER_FIRST,
@@ -125,7 +139,28 @@ impl TextRules {
                 _ => return None,
             };
         }
-        Some(TextRules(bits))
+        options.into_iter().try_fold(TextRules(bits), TextRules::overriding)
+    }
+
+    /// Applies a keyword that turns off a default of the language. In the other languages it changes nothing.
+    fn overriding(self, option: (&str, &str)) -> Option<TextRules> {
+        let tag = self.language().locale()?;
+        let in_order_of = |language: &str| {
+            Some(TextRules(self.0 & !LANGUAGE | u32::from(language_collation(language, None)?.number())))
+        };
+        match (tag.split('-').next()?, option) {
+            ("da" | "mt", ("kf", "false")) | ("th", ("ka", "noignore")) if self.0 & VARIANT != EMOJI => {
+                Some(TextRules(self.0 & !VARIANT | WITHOUT_DEFAULTS))
+            }
+            (_, ("kb", "false")) if tag == "fr-CA" => in_order_of("fr"),
+            ("zh", ("co", "standard")) => in_order_of("und"),
+            _ => Some(self),
+        }
+    }
+
+    /// Whether only nodes with the feature `corrected_keys` know its order.
+    pub fn needs_corrected_keys(self) -> bool {
+        self.0 & VARIANT == WITHOUT_DEFAULTS
     }
 
     /// Those of a locale of PostgreSQL's provider `builtin`.
@@ -166,7 +201,7 @@ impl TextRules {
         fiber::charge(10 * text.len());
         let dotted = (self.0 & TURKIC_CASE != 0).then(|| text.replace('I', "ı").replace('İ', "i"));
         let text = dotted.as_deref().unwrap_or(text);
-        if self.0 & FULL_CASE != 0 { text.to_lowercase() } else { text.chars().map(simple_lower).collect() }
+        if self.0 & FULL_CASE != 0 { unicode::lower_text(text) } else { text.chars().map(simple_lower).collect() }
     }
 
     /// The text in upper case.
@@ -177,12 +212,17 @@ impl TextRules {
         fiber::charge(10 * text.len());
         let dotted = (self.0 & TURKIC_CASE != 0).then(|| text.replace('i', "İ"));
         let text = dotted.as_deref().unwrap_or(text);
-        if self.0 & FULL_CASE != 0 { text.to_uppercase() } else { text.chars().map(simple_upper).collect() }
+        if self.0 & FULL_CASE != 0 {
+            text.chars().flat_map(unicode::to_uppercase).collect()
+        } else {
+            text.chars().map(simple_upper).collect()
+        }
     }
 
     /// Each word with a capital and otherwise in lower case. Words are runs of letters and digits.
     pub fn capitalized(self, text: &str) -> String {
-        let is_in_word = |it: char| it.is_ascii_alphanumeric() || self.has_unicode_case() && it.is_alphanumeric();
+        let is_in_word =
+            |it: char| it.is_ascii_alphanumeric() || self.has_unicode_case() && unicode::is_alphanumeric(it);
         let mut out = String::with_capacity(text.len());
         for word in text.split_inclusive(|character| !is_in_word(character)) {
             fiber::charge(50 + 3 * word.len());
@@ -199,9 +239,11 @@ impl TextRules {
     pub(crate) fn sort_key(self, text: &[u8]) -> Vec<u8> {
         let mut key: Vec<u8> = Vec::with_capacity(4 * text.len() + 8);
         if let Some(order) = self.order() {
-            // Before the collators are borrowed, since it may let other work run.
             fiber::charge(100 + 50 * text.len());
             order.with_collator(|collator| {
+                if text.len() > SHORT_TEXT_BYTES_MAX {
+                    return long_sort_key::write(collator, text, &mut key);
+                }
                 let Ok(()) = collator.write_sort_key_utf8_to(text, &mut key);
             });
             // No sort key has a zero byte. The text itself breaks ties.
@@ -211,8 +253,8 @@ impl TextRules {
         key
     }
 
-    /// Differs if the sort keys of an order do. It is a hash of those of many characters, so it follows the locale data that the
-    /// program was linked with, whatever their release is called.
+    /// A hash of the sort keys of a sample of characters. `Cargo.toml` pins the locale data; this is a second guard, against a
+    /// build that has replaced them.
     pub fn version(self) -> u64 {
         VERSIONS.with_borrow_mut(|known| {
             if let Some((_, version)) = known.iter().find(|(rules, _)| *rules == self) {
@@ -238,16 +280,18 @@ impl TextRules {
             }
             return;
         }
-        COLLATORS.with_borrow_mut(|known| {
+        // The work may yield, so the list is not borrowed meanwhile.
+        let collator = COLLATORS.with_borrow_mut(|known| {
             let place = known.iter().position(|(rules, _)| *rules == self).unwrap_or_else(|| {
                 known.truncate(COLLATORS_MAX - 1);
-                known.insert(0, (self, self.load()));
+                known.insert(0, (self, self.load().map(Rc::new)));
                 0
             });
-            if let Some(collator) = &known[place].1 {
-                work(collator);
-            }
+            known[place].1.clone()
         });
+        if let Some(collator) = collator {
+            work(&collator);
+        }
     }
 
     fn language(self) -> Collation {
@@ -255,16 +299,19 @@ impl TextRules {
     }
 
     fn load(self) -> Option<CollatorBorrowed<'static>> {
-        let variant = VARIANTS.get((self.0 >> VARIANT_SHIFT) as usize)?;
-        let case_first = if self.0 & UPPER_FIRST != 0 { "-kf-upper" } else { "" };
+        let (variant, case_first, alternate) = match self.0 & VARIANT {
+            WITHOUT_DEFAULTS => ("standard", "-kf-false", Some(AlternateHandling::NonIgnorable)),
+            variant => (*VARIANTS.get((variant >> VARIANT_SHIFT) as usize)?, "", None),
+        };
+        let case_first = if self.0 & UPPER_FIRST != 0 { "-kf-upper" } else { case_first };
         let numeric = if self.0 & NUMERIC != 0 { "-kn" } else { "" };
-        let variant = if *variant == "standard" { String::new() } else { format!("-co-{variant}") };
+        let variant = if variant == "standard" { String::new() } else { format!("-co-{variant}") };
         let keywords = format!("{variant}{case_first}{numeric}");
         let extension = if keywords.is_empty() { "" } else { "-u" };
         let locale: Locale = format!("{}{extension}{keywords}", self.language().locale()?).parse().ok()?;
         let mut options = CollatorOptions::default();
         options.strength = Some(STRENGTHS[(self.0 >> STRENGTH_SHIFT) as usize % STRENGTHS.len()].1);
-        options.alternate_handling = (self.0 & SHIFTED != 0).then_some(AlternateHandling::Shifted);
+        options.alternate_handling = (self.0 & SHIFTED != 0).then_some(AlternateHandling::Shifted).or(alternate);
         CollatorBorrowed::try_new(locale.into(), options).ok()
     }
 }
@@ -288,12 +335,12 @@ fn language_collation(language: &str, region: Option<&str>) -> Option<Collation>
 /// The one letter that a letter is in lower case.
 pub fn simple_lower(letter: char) -> char {
     // Only `İ` becomes two characters: `i` and a dot.
-    letter.to_lowercase().next().unwrap_or(letter)
+    unicode::to_lowercase(letter).next().unwrap_or(letter)
 }
 
 /// The one letter that a letter is in upper case, or else itself.
 fn simple_upper(letter: char) -> char {
-    let mut upper = letter.to_uppercase();
+    let mut upper = unicode::to_uppercase(letter);
     match (upper.next(), upper.next(), u32::from(letter)) {
         (Some(only), None, _) => only,
         // Greek letters with an iota below them have a capital that keeps it.
@@ -331,9 +378,18 @@ mod tests {
             ("de", "de-u-co-phonebk", "af äg", "äg af"),
             ("und", "und-u-ka-shifted", "a-c ab", "ab a-c"),
             ("und", "und-u-ks-level2", "a A", "A a"),
+            ("zh", "zh-u-co-standard", "啊 一", "一 啊"),
             ("de_DE", "sv-SE", "ä z", "z ä"),
         ] {
             assert_eq!((sorted(plain, after).as_str(), sorted(with_option, before).as_str()), (before, after));
+        }
+    }
+
+    #[test]
+    fn keywords_turn_off_the_defaults_of_every_language() {
+        for tag in Collation::built_in().filter_map(Collation::locale) {
+            let tag = format!("{tag}-u-kf-false-ka-noignore-kb-false");
+            assert_eq!(sorted(&tag, "b\u{325}b bb\u{325} bb b-d B b"), "b B b-d bb bb\u{325} b\u{325}b", "{tag}");
         }
     }
 

@@ -94,7 +94,7 @@ pub fn keys_of(catalog: &Catalog, table: &Table, index: &Index) -> Vec<CollatedK
 
 /// Whether keys of a type can follow a locale.
 pub(super) fn has_collated_keys(data_type: DataType) -> bool {
-    !data_type.array && (data_type.kind.is_collatable() || data_type.kind.is_citext())
+    !data_type.array && data_type.kind.is_collatable()
 }
 
 impl Index {

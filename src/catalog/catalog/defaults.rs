@@ -143,6 +143,14 @@ pub fn needs_mark(catalog: &Catalog, base: &Catalog) -> bool {
         })
 }
 
+/// Whether a catalog has got a locale since `base` that needs `Feature::CorrectedKeys`.
+pub fn needs_corrected_keys(catalog: &Catalog, base: &Catalog) -> bool {
+    let mut databases = base.databases.changes(&catalog.databases).filter_map(|(_, _, new)| new);
+    let mut entries = base.objects.entries.changes(&catalog.objects.entries).filter_map(|(_, _, new)| new);
+    databases.any(|it| it.locale.as_ref().is_some_and(|locale| locale.rules.needs_corrected_keys()))
+        || entries.any(|entry| matches!(entry, Entry::Collation(it) if it.locale.rules.needs_corrected_keys()))
+}
+
 /// Adds the row that makes such builds refuse it. The caller has checked that the feature is enabled.
 pub fn mark(catalog: &mut Catalog) {
     catalog.defaults_row.get_or_insert_default();

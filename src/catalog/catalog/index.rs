@@ -78,8 +78,36 @@ pub struct Index {
     pub collated: Vec<super::collation::CollatedKey>,
 }
 
-/// The time zone rules that the entries of an index depend on.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Raised by a release that changes the result of an immutable expression. `sql/bind/outdated_indexes.rs` says which are affected.
+pub const KEY_REVISION: u16 = 1;
+
+/// The [`ZoneRules::release`] of an index to which nodes may have written under different rules.
+pub const MIXED_RELEASES: &str = "mixed";
+
+/// Why the entries of an index may have other keys than this node computes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outdated {
+    /// It may use something that was corrected after its [`ZoneRules::revision`].
+    Corrected,
+    /// It was built with other time zone rules, and nodes that have those still trust it.
+    OtherZones,
+    /// It has [`MIXED_RELEASES`].
+    MixedZones,
+}
+
+impl Outdated {
+    /// The message for logs and reports.
+    pub fn describe(self, index: &Index) -> String {
+        let cause = match self {
+            Outdated::Corrected => "the functions of an earlier release",
+            Outdated::OtherZones | Outdated::MixedZones => "time zone rules that a node has replaced",
+        };
+        format!("index \"{}\" was built with {cause}", index.name)
+    }
+}
+
+/// The time zone rules, settings and functions that the entries of an index depend on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneRules {
     pub release: String,
     /// The zones that the index uses, each with the checksum of its rules. `None` if it may use any.
@@ -93,6 +121,9 @@ pub struct ZoneRules {
     /// The routines that the build may have called, directly or not. Its transaction locks them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routines: Vec<u32>,
+    /// The [`KEY_REVISION`] that all nodes had when it was built. Needs the feature `corrected_keys`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub revision: u16,
 }
 
 /// A computed key column.

@@ -122,8 +122,8 @@ impl Catalog {
 
     /// The rules of a collation in a database, or without one those of the database.
     ///
-    /// `None` for a collation of the first releases in a database without a locale. Plans then name the collation as those of earlier releases
-    /// do, and only its order, `lower` and `upper` apply.
+    /// `None` for a collation of the first releases in a database without a locale. Plans then name its order as those of earlier
+    /// releases do.
     pub fn rules_in(&self, database: DatabaseId, collation: Option<Collation>) -> Option<TextRules> {
         if let Some(collation) = collation.filter(|it| !it.is_released()) {
             return Some(

@@ -34,6 +34,9 @@ const COMMIT_PAUSE: Duration = Duration::from_millis(200);
 /// The SQLSTATE classes of failures that come from the cluster or the session, and not from the rows or the expressions of an index.
 const OUTSIDE_CLASSES: [&str; 8] = ["08", "40", "53", "55", "57", "58", "72", "XX"];
 
+/// The `application_name` of automatic rebuilds. Their copies end with it, so that they drop only their own after a failure.
+pub const REBUILDER: &str = "distdb_rebuild";
+
 /// Fails with 25001 for a statement that cannot be a part of a larger transaction.
 pub fn check_alone(execution: &Execution<'_>, statement: &str) -> Result<()> {
     if execution.state.depth > 0 {
@@ -102,7 +105,10 @@ pub async fn rebuild(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Re
     lock(execution, id, Step::Declare).await?;
     let table = current_table(execution, id)?;
     let old = &table.indexes[place_of(&table, oid)?];
-    let name = free_name(&old.name, "", "ccnew", |name| is_name_taken(execution, &table, name));
+    let is_automatic = execution.connection.settings.get("application_name").is_some_and(|name| name == REBUILDER);
+    let name = free_name(&old.name, "", if is_automatic { REBUILDER } else { "ccnew" }, |name| {
+        is_name_taken(execution, &table, name)
+    });
     build(execution, id, Index { name, constraint: false, ..old.clone() }, Some(oid)).await
 }
 

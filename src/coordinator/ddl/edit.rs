@@ -59,6 +59,9 @@ pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<
 fn record_zone_rules(execution: &Execution<'_>, table: &mut Table) {
     let (catalog, settings) = (execution.connection.catalog(), &execution.connection.settings);
     let old = catalog.table(table.id).filter(|old| old.storage == table.storage);
+    // Until then, older nodes add entries too.
+    let are_all_upgraded = execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys);
+    let revision = if are_all_upgraded { crate::catalog::index::KEY_REVISION } else { 0 };
     for index in &mut table.indexes {
         index.zone_rules = match old.and_then(|old| old.index(index.id)) {
             Some(filled) => filled.zone_rules.clone(),
@@ -66,7 +69,8 @@ fn record_zone_rules(execution: &Execution<'_>, table: &mut Table) {
                 if index.state == IndexState::Stale {
                     index.state = IndexState::Valid;
                 }
-                current_rules(&catalog, index, &|name| settings.get(name), settings.search_path()).map(Box::new)
+                current_rules(&catalog, index, &|name| settings.get(name), settings.search_path(), revision)
+                    .map(Box::new)
             }
         };
     }

@@ -207,6 +207,9 @@ fn require_application_sql(execution: &mut Execution<'_>, before: &Catalog) -> R
         execution.connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
         execution.connection.catalog_mut()?.mark_application_sql();
     }
+    if is_shared && defaults::needs_corrected_keys(&catalog, before) {
+        execution.connection.core.shard.router().require_feature(Feature::CorrectedKeys)?;
+    }
     if is_shared && !defaults::is_marked(&catalog) && defaults::needs_mark(&catalog, before) {
         execution.connection.core.shard.router().require_feature(Feature::PostgresDefaults)?;
         defaults::mark(execution.connection.catalog_mut()?);

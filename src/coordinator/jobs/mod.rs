@@ -38,7 +38,7 @@ use crate::{
     tablet::{raft::Turn, transfers::Meter},
     txn::{Span, Transactions},
 };
-use catalog_transaction::CatalogTransaction;
+pub(super) use catalog_transaction::CatalogTransaction;
 pub use catalog_transaction::await_catalog_commit;
 use migration::Migration;
 use std::{

@@ -13,7 +13,7 @@ use crate::{
     error::Result,
     rpc::calls::KeyValue,
     sql::{
-        bind::{index_zones::require_same_rules, new_values::index_values},
+        bind::{new_values::index_values, outdated_indexes::reason_in},
         expr::Expr,
         modify::Layout,
     },
@@ -29,12 +29,12 @@ struct Entries {
 }
 
 impl Entries {
-    /// `None` for an index under other time zone rules, which the first step reports as a whole.
+    /// `None` for an outdated index, which the first step reports as a whole.
     async fn new(checker: &Checker<'_>, index: &Index) -> Result<Option<Entries>> {
         let table = with_only_index(&checker.part.table, index.id);
         let expressions = checker
             .bind(|context| {
-                require_same_rules(&table, index, context).is_ok().then(|| index_values(&table, context)).transpose()
+                reason_in(context, &table, index).is_none().then(|| index_values(&table, context)).transpose()
             })
             .await?;
         Ok(expressions.map(|expressions| Entries { table, expressions }))

@@ -34,7 +34,7 @@ use crate::{
     },
     catalog::{Catalog, Table},
     error::{Error, Result},
-    sql::bind::index_zones::mismatch,
+    sql::bind::outdated_indexes::reason,
 };
 use cursor::{Cursor, Unit};
 use finding::{Checked, qualified_name};
@@ -84,7 +84,7 @@ pub(super) async fn step(core: &Rc<Core>, scope: &VerifyScope, cursor: Option<&s
     let (env, mut step) = (core.shard.env(), VerifyStep::default());
     let (until, mut tables) = (env.now() + STEP_TIME, selection.tables(&basis.catalog));
     if is_first {
-        step.findings.extend(tables.iter().flat_map(|table| zone_mismatches(core, &basis.catalog, table)));
+        step.findings.extend(tables.iter().flat_map(|table| outdated_indexes(core, &basis.catalog, table)));
     }
     let mut version = basis.catalog.version();
     loop {
@@ -206,17 +206,18 @@ impl Selection {
     }
 }
 
-/// A fault for each index of a table that was built with other time zone rules than this node has.
-fn zone_mismatches(core: &Core, catalog: &Catalog, table: &Table) -> Vec<Finding> {
+/// A fault for each index of a table with keys of other time zone rules, and a note for each that only may have other keys.
+fn outdated_indexes(core: &Core, catalog: &Catalog, table: &Table) -> Vec<Finding> {
     let are_recorded = core.shard.router().is_enabled(Feature::BoundDefinitions);
-    let errors = table.indexes.iter().filter_map(|index| mismatch(catalog, table, index, are_recorded));
-    let fault = |error: Error| Finding {
-        kind: FindingKind::WrongEntry,
-        table: qualified_name(catalog, table),
-        key: Some("any row".into()),
-        message: error.message().to_owned(),
-    };
-    errors.map(fault).collect()
+    let findings = table.indexes.iter().filter_map(|index| {
+        let reason = reason(catalog, table, index, are_recorded)?;
+        let (table, message) = (qualified_name(catalog, table), reason.describe(index));
+        Some(match reason {
+            crate::catalog::index::Outdated::Corrected => Finding::note(FindingKind::Skipped, table, message),
+            _ => Finding { kind: FindingKind::WrongEntry, table, key: Some("any row".into()), message },
+        })
+    });
+    findings.collect()
 }
 
 /// The notes about the parts of a table that promise nothing, and so are not checked.

@@ -28,7 +28,7 @@ pub fn collated_operand(expr: &Expr) -> Option<(&Expr, TextRules)> {
 /// A string without the casts that only give it a collation.
 pub fn without_collations(mut expr: &Expr) -> &Expr {
     while let Expr::Cast { operand, to, .. } = expr
-        && (to.kind.is_collatable() || to.kind.is_citext())
+        && to.kind.is_collatable()
         && is_relabel(operand.data_type(), *to)
     {
         expr = operand;

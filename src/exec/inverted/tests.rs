@@ -130,10 +130,3 @@ fn a_pattern_finds_a_text_in_any_case() {
     assert!(!holds(&trigram::like("%stan"), &trigram_items("istanbul")));
     assert_eq!(trigram::like("%ab%"), Search::All);
 }
-
-/// Stored trigrams depend on which characters are letters, and on their cases. With another version, the characters that it adds
-/// must keep their old meaning here, or trigram indexes must be rebuilt.
-#[test]
-fn trigrams_are_those_of_a_known_unicode_version() {
-    assert_eq!(char::UNICODE_VERSION, (17, 0, 0));
-}

@@ -2,7 +2,7 @@
 //! patterns under the case rules of any database.
 
 use super::Search;
-use crate::base::fiber;
+use crate::base::{fiber, types::simple_lower, unicode};
 use std::collections::BTreeSet;
 
 /// A longer text is not taken apart. The functions of `pg_trgm` refuse it too, since a trigram takes 12 bytes.
@@ -19,13 +19,13 @@ pub fn trigrams(text: &str) -> impl Iterator<Item = [char; 3]> + '_ {
 }
 
 fn is_separator(character: char) -> bool {
-    !character.is_alphanumeric()
+    !unicode::is_alphanumeric(character)
 }
 
 /// The trigrams of a part of a word, which may be at its start or end.
 fn of_word(part: &str, is_at_start: bool, is_at_end: bool) -> impl Iterator<Item = [char; 3]> + '_ {
     fiber::charge(10 + 10 * part.len());
-    let characters = part.chars().flat_map(char::to_lowercase).chain(is_at_end.then_some(' '));
+    let characters = part.chars().flat_map(unicode::to_lowercase).chain(is_at_end.then_some(' '));
     let windows = characters.scan([' '; 3], |window, next| {
         *window = [window[1], window[2], next];
         Some(*window)
@@ -38,9 +38,8 @@ fn fold(character: char) -> char {
     if character.is_ascii() {
         return character.to_ascii_lowercase();
     }
-    let mut upper = character.to_uppercase();
-    let upper = if upper.len() == 1 { upper.next().unwrap_or(character) } else { character };
-    upper.to_lowercase().next().unwrap_or(upper)
+    let mut upper = unicode::to_uppercase(character);
+    simple_lower(upper.next().filter(|_| upper.next().is_none()).unwrap_or(character))
 }
 
 /// The same text for all that differ only in case.

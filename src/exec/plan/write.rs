@@ -3,14 +3,15 @@
 use super::expressions::RoutineCalls;
 use super::{Node, OnConflict, Subplan};
 use crate::{
-    base::types::DataType,
+    base::{ids::IndexId, types::DataType},
     catalog::{
         Table,
+        index::Outdated,
         trigger::{Trigger, TriggerEvent},
     },
     sql::expr::Expr,
 };
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 /// INSERT, UPDATE, DELETE or MERGE through the pipeline, or any statement with data-modifying WITH queries.
 #[derive(Clone, Debug)]
@@ -221,6 +222,8 @@ pub struct TableRules {
     pub checks: Option<(Vec<String>, RowProgram)>,
     /// One value for each of [`Table::index_expressions`].
     pub index_values: Option<RowProgram>,
+    /// The indexes whose entries this node cannot trust.
+    pub outdated: BTreeMap<IndexId, Outdated>,
     /// In the order in which they fire, each with its WHEN over the old and then the new row.
     pub triggers: Vec<(Trigger, Option<RowProgram>)>,
 }

@@ -88,8 +88,11 @@ impl Binder<'_> {
         let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
         let types: Vec<DataType> = bound.iter().map(data_type).collect();
         let mut resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
-        if let ("min" | "max", [only @ DataType { kind: TypeKind::UnicodeCitext, .. }]) = (name, &types[..]) {
+        if let ("min" | "max", [only]) = (name, &types[..])
+            && (only.kind == TypeKind::UnicodeCitext || only.kind.is_citext() && only.collation().is_some())
+        {
             // The aggregates of text compare by the type of their result.
+            resolved = aggregate::resolve(name, &[DataType { kind: TypeKind::UnicodeCitext, ..only.bare() }])?;
             (resolved.arguments[0], resolved.result) = (*only, *only);
         }
         self.context.need_built_in(name, resolved.declared);

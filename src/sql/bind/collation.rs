@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         fiber,
         sqlstate::SqlState,
         types::{Collation, DataType, RowField, TextRules, TypeKind},
@@ -33,6 +34,9 @@ use sqlparser::{
 pub(super) fn collation_named(binder: &Binder<'_>, name: &ast::ObjectName, data_type: DataType) -> Result<Collation> {
     let (context, at) = (binder.context, |error| binder.at(error, name.span()));
     types::require_collatable(data_type).map_err(at)?;
+    if data_type.kind.is_citext() {
+        context.statistics.require_feature(Feature::CorrectedKeys).map_err(at)?;
+    }
     let mut parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
     let (own, schema) = (parts.pop().unwrap_or_default(), parts.pop());
     let lookup = |schema: Option<&str>, name: &str| binder.lookup_collation(schema, name);
@@ -76,7 +80,7 @@ fn order_of(context: &BindContext<'_>, collation: Option<Collation>, value: &Exp
 }
 
 fn is_string(data_type: DataType) -> bool {
-    data_type.kind.is_collatable() || data_type.kind.is_citext()
+    data_type.kind.is_collatable()
 }
 
 /// A row whose fields have their orders in their types, where only the catalog knows those. Any other value stays as it is.
@@ -114,7 +118,9 @@ pub(super) fn pass_rules(context: &BindContext<'_>, name: &str, arguments: &mut 
     };
     // Columns of different collations have always been allowed to meet here.
     let collation = derive_from(&*arguments).and_then(Derivation::decided).unwrap_or_default();
-    let rules = context.catalog.rules_in(context.database, collation);
+    // In a database without a locale, the order of a built-in collation is in the type, but its case rules are not.
+    let built_in = collation.filter(|_| !is_for_order && context.statistics.has_postgres_defaults()).map(TextRules::of);
+    let rules = context.catalog.rules_in(context.database, collation).or(built_in.filter(|it| it.has_unicode_case()));
     if let Some(rules) = rules.and_then(|rules| if is_for_order { rules.order() } else { Some(rules) }) {
         let operand = Box::new(std::mem::replace(&mut arguments[position], integer_literal(0)));
         arguments[position] = Expr::Cast { operand, to: data_type.with_rules(rules), explicit: false };

@@ -1,17 +1,12 @@
 //! Compares the time zone rules that an index was built with and those of this node.
-//!
-//! Under other rules the node would compute other keys: it would miss rows, accept duplicates and leave entries behind. So it neither
-//! reads such an index nor writes its table, until the index is rebuilt (`coordinator/time_zones.rs`).
 
-use super::{BindContext, index_routines::routines_of};
+use super::index_routines::routines_of;
 use crate::{
     base::{
         datetime::{Zone, tzdb},
-        sqlstate::SqlState,
         types::TypeKind,
     },
-    catalog::{Catalog, Index, Routine, StoredSql, Table, index::ZoneRules},
-    error::{Error, Result},
+    catalog::{Catalog, Index, Routine, StoredSql, index::ZoneRules},
     sql::{
         names::quote,
         parse::{names_in, zones::zones_in},
@@ -35,6 +30,7 @@ pub fn current_rules(
     index: &Index,
     setting: &dyn Fn(&str) -> Option<String>,
     path: &[String],
+    revision: u16,
 ) -> Option<ZoneRules> {
     index.stored_sql().next()?;
     let time_zone = setting("TimeZone").unwrap_or_default();
@@ -44,6 +40,7 @@ pub fn current_rules(
         release: tzdb::version().to_owned(),
         zones: zones_of(catalog, index, Some(&time_zone), path),
         time_zone,
+        revision,
         search_path: path.to_vec(),
         routines: Vec::from_iter(routines_of(catalog, index, path, &mut BTreeMap::new())),
         text_settings: names.filter_map(|name| Some((name.to_owned(), setting(name)?))).collect(),
@@ -71,7 +68,7 @@ pub fn search_default(index: &Index) -> Option<&str> {
     settings.find(|(name, _)| name == SEARCH_DEFAULT.0).map(|(_, value)| value.as_str())
 }
 
-/// Whether an index calls routines under settings that were not recorded. Only its user can rebuild it, so it stays in use.
+/// Whether an index calls routines under settings that were not recorded.
 pub fn has_unknown_settings(index: &Index) -> bool {
     index.zone_rules.is_none() && calls_routines(index)
 }
@@ -114,51 +111,22 @@ fn may_use_session_zone(routine: &Routine) -> bool {
         || signature.any(|it| matches!(it.data_type.kind, TypeKind::Timestamptz | TypeKind::Timetz))
 }
 
-/// The error for an index whose keys this node may compute differently. `are_recorded` says whether the cluster records rules: until
-/// it does, no rebuild could clear the error.
-pub fn mismatch(catalog: &Catalog, table: &Table, index: &Index, are_recorded: bool) -> Option<Error> {
-    let (built, own) =
-        (index.zone_rules.as_ref().map_or(tzdb::UNRECORDED_VERSION, |it| it.release.as_str()), tzdb::version());
-    if built == own || !index.is_maintained() || table.id.is_temporary() {
-        return None;
-    }
-    let is_unchanged = |(name, checksum): &(String, u64)| tzdb::checksum(name) == Some(*checksum);
-    let has_same_keys = match &index.zone_rules {
-        Some(rules) => rules.zones.as_ref().is_some_and(|zones| zones.iter().all(is_unchanged)),
-        None => !are_recorded || zones_of(catalog, index, None, &[]).is_some_and(|zones| zones.is_empty()),
-    };
-    if has_same_keys {
-        return None;
-    }
-    let message =
-        format!("index \"{}\" was built with the time zone rules {built}, but this node has {own}", index.name);
-    let (database, statement) = reindex_statement(catalog, table, index).unwrap_or_default();
-    let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-    if has_unknown_settings(index) {
-        return Some(error.with_hint(format!(
-            "Its functions may depend on them. Run {statement} in database \"{database}\", \
-             with the TimeZone and search_path of the application."
-        )));
-    }
-    let hint = format!(
-        "Give all nodes the same rules: the cluster then rebuilds the index. Or run {statement} in database \"{database}\". \
-         If that finds duplicates, drop the index, change those rows and create it again."
-    );
-    let detail = format!("This node does not read the index, and cannot change table \"{}\".", table.name);
-    Some(error.with_detail(detail).with_hint(hint))
+/// Whether the keys of an index may depend on a `TimeZone` that was not recorded. Only its user can rebuild it.
+pub fn has_unknown_time_zone(catalog: &Catalog, index: &Index) -> bool {
+    let uses_zone = |oid| catalog.routine(oid).is_some_and(|routine| may_use_session_zone(routine));
+    has_unknown_settings(index) && routines_of(catalog, index, &[], &mut BTreeMap::new()).into_iter().any(uses_zone)
 }
 
-/// Fails with 55000 if a statement must not compute keys of an index.
-pub fn require_same_rules(table: &Table, index: &Index, context: &BindContext<'_>) -> Result<()> {
-    if has_unknown_settings(index) {
-        return Ok(());
+/// Whether this node has other rules for the zones of an index. `are_recorded` says whether the cluster records rules: until it does,
+/// no rebuild could end the difference. An index with unknown settings does not count, since it is outdated under any rules.
+pub(super) fn has_other_rules(catalog: &Catalog, index: &Index, are_recorded: bool) -> bool {
+    let built = index.zone_rules.as_ref().map_or(tzdb::UNRECORDED_VERSION, |it| it.release.as_str());
+    if built == tzdb::version() || has_unknown_settings(index) {
+        return false;
     }
-    mismatch(context.catalog, table, index, context.statistics.has_bound_definitions()).map_or(Ok(()), Err)
-}
-
-/// The name of an index's database, and the statement that rebuilds the index there.
-pub fn reindex_statement(catalog: &Catalog, table: &Table, index: &Index) -> Option<(String, String)> {
-    let schema = catalog.schema(table.schema)?;
-    let database = catalog.databases().find(|database| database.id == schema.database)?;
-    Some((database.name.clone(), format!("REINDEX INDEX {}.{}", quote(&schema.name), quote(&index.name))))
+    let is_changed = |(name, checksum): &(String, u64)| tzdb::checksum(name) != Some(*checksum);
+    match &index.zone_rules {
+        Some(rules) => rules.zones.as_ref().is_none_or(|zones| zones.iter().any(is_changed)),
+        None => are_recorded && zones_of(catalog, index, None, &[]).is_none_or(|zones| !zones.is_empty()),
+    }
 }

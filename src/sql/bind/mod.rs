@@ -62,6 +62,7 @@ pub mod multi_rules;
 pub mod new_values;
 mod order;
 pub(crate) mod ordered_set;
+pub mod outdated_indexes;
 pub(super) mod output_name;
 pub mod overloads;
 pub(super) mod planning;

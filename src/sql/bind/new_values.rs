@@ -2,7 +2,7 @@
 
 use super::{
     BindContext, Binder,
-    index_zones::require_same_rules,
+    outdated_indexes::reason_in,
     stored::{Purpose, Row, bind_stored, store_expression},
 };
 use crate::{
@@ -104,18 +104,25 @@ pub fn index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr
     values_of_indexes(table, context, |_| true)
 }
 
-/// The same for a change of rows, with NULL for a stale index that enforces nothing. No query reads it, and its expressions may
+/// The same for a change of rows, with NULL for a stale or outdated index that enforces nothing. No query reads it, and its expressions may
 /// fail for the rows that must be changed before it can be rebuilt.
 pub fn written_index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr>> {
+    // An older node may still read an outdated index.
+    let are_all_upgraded = context.statistics.is_enabled(crate::base::features::Feature::CorrectedKeys);
     values_of_indexes(table, context, |index| {
-        index.state != IndexState::Stale || index.unique || index.exclusion.is_some()
+        let is_unread =
+            index.state == IndexState::Stale || are_all_upgraded && reason_in(context, table, index).is_some();
+        !is_unread || index.unique || index.exclusion.is_some()
     })
 }
 
-fn values_of_indexes(table: &Table, context: &BindContext<'_>, is_computed: fn(&Index) -> bool) -> Result<Vec<Expr>> {
+fn values_of_indexes(
+    table: &Table,
+    context: &BindContext<'_>,
+    is_computed: impl Fn(&Index) -> bool,
+) -> Result<Vec<Expr>> {
     let mut values = Vec::new();
     for index in table.indexes.iter().filter(|index| index.is_maintained()) {
-        require_same_rules(table, index, context)?;
         let mut keys = index_sql(table, index, context)?;
         if !is_computed(index) {
             values.extend(keys.iter().map(|key| Expr::Literal { value: Value::Null, data_type: key.data_type() }));

@@ -1,6 +1,6 @@
 //! Gives the optimizer what only the binding context knows: how tables are partitioned, and the bound expressions of indexes.
 
-use super::{BindContext, index_zones, new_values};
+use super::{BindContext, new_values, outdated_indexes};
 use crate::{
     base::features::Feature,
     catalog::{Index, Table, TableStatistics},
@@ -99,7 +99,9 @@ impl Statistics for WithCatalog<'_> {
     }
 
     fn index_sql(&self, table: &Table, index: &Index) -> Option<Vec<Expr>> {
-        index_zones::require_same_rules(table, index, self.bind).ok()?;
+        if outdated_indexes::reason_in(self.bind, table, index).is_some() {
+            return None;
+        }
         // They are only compared with the expressions of the statement.
         self.bind.state.unevaluated(|| new_values::index_sql(table, index, self.bind)).ok()
     }

@@ -175,7 +175,7 @@ pub(super) fn with_row_identity(
 
 /// Whether it is a string, or an array of strings.
 pub(super) fn is_string(data_type: DataType) -> bool {
-    data_type.kind.is_collatable() || data_type.kind.is_citext()
+    data_type.kind.is_collatable()
 }
 
 pub(super) fn is_integer(key: &Expr) -> bool {

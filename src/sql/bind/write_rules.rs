@@ -2,6 +2,7 @@
 
 use super::{
     BindContext, Binder,
+    outdated_indexes::reason_in,
     planning::{plan_lookup, plan_query},
     stored::Row,
 };
@@ -297,6 +298,7 @@ impl Binder<'_> {
             generated: generated.map(|values| (computed().map(|(position, ..)| position).collect(), values)),
             checks: checks.map(|conditions| (sorted.iter().map(|check| check.name.clone()).collect(), conditions)),
             index_values: stored_program(context, || super::new_values::written_index_values(table, context))?,
+            outdated: table.indexes.iter().filter_map(|it| Some((it.id, reason_in(context, table, it)?))).collect(),
             triggers,
         })
     }

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{SchemaId, TableId},
         sqlstate::SqlState,
         types::{DataType, DeclaredType},
@@ -27,6 +28,9 @@ impl WrittenType {
         require_usage(&edit.catalog, edit.role(), declared)?;
         if let Some(name) = &self.collation {
             require_collatable(declared.data_type)?;
+            if declared.data_type.kind.is_citext() {
+                edit.session().statistics.require_feature(Feature::CorrectedKeys)?;
+            }
             declared.data_type = collated(declared.data_type, collations::find(edit, name)?)?;
         }
         Ok(declared)

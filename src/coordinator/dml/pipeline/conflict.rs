@@ -11,6 +11,7 @@ use super::{
     Pipeline,
     changed::{key_map, load_keys},
     lookup::values_of,
+    outdated::correct_entries,
     output::Origin,
     program::{StatementScope, evaluate_in, input_of, is_true},
     row_locks::{self, is_row, may_come_from_old_values, row_key},
@@ -25,7 +26,7 @@ use crate::{
     sql::{
         execute::memory::Held,
         modify::Layout,
-        plan::write::{Conflict, ConflictPrograms},
+        plan::write::{Conflict, ConflictPrograms, TableRules},
     },
     txn::ReadView,
 };
@@ -115,9 +116,10 @@ impl Upsert {
         let (view, origin) = (view.of_table(table), pipeline.output.origin(view));
         let keys = proposed.iter().map(|row| self.keys(table, &layout, &row.new)).collect::<Result<Vec<_>>>()?;
         load_keys(execution, &mut self.done, || Ok(keys.concat())).await?;
-        let unknown =
-            keys.iter().flatten().filter(|key| is_outdated || self.done.get(key).is_none()).cloned().collect();
-        let (mut entries, _entries_held) = values_of(execution, unknown, view).await?;
+        let (mut entries, _entries_held) = values_of(execution, self.unknown(&keys, is_outdated), view).await?;
+        if !insert.rules.outdated.is_empty() {
+            boxed(correct_entries(execution, pipeline, (&*insert.rules, view), keys.concat(), &mut entries)).await?;
+        }
         if is_outdated {
             self.correct(&keys, &mut entries);
         }
@@ -129,7 +131,7 @@ impl Upsert {
             written =
                 boxed(written_since(execution, rows, ReadView { statement: scope.view.statement, ..view })).await?;
         }
-        self.settle(execution, pipeline, (table, &layout), (&keys[..], &entries)).await?;
+        self.settle(execution, pipeline, (&*insert.rules, &layout), (&keys[..], &entries)).await?;
         for (row, keys) in proposed.into_iter().zip(keys) {
             let (key, value) = match (self.found(&keys, &entries), &self.update) {
                 (Found::Nothing, _) => {
@@ -170,6 +172,11 @@ impl Upsert {
         Ok(())
     }
 
+    /// The keys that must be looked up: all, if what the statement remembers may be outdated.
+    fn unknown(&self, keys: &[Vec<Vec<u8>>], is_outdated: bool) -> Vec<Vec<u8>> {
+        keys.iter().flatten().filter(|key| is_outdated || self.done.get(key).is_none()).cloned().collect()
+    }
+
     /// For DO UPDATE, reads the rows that index entries point to, and loads what other parts have done to all existing rows.
     async fn rows_behind(
         &self,
@@ -206,9 +213,10 @@ impl Upsert {
         &self,
         execution: &mut Execution<'_>,
         pipeline: &mut Pipeline,
-        (table, layout): (&Table, &Layout<'_>),
+        (rules, layout): (&TableRules, &Layout<'_>),
         (keys, entries): (&[Vec<Vec<u8>>], &Values),
     ) -> Result<()> {
+        let table = &*rules.table;
         // Without a condition the writes lock the rows, or the BEFORE triggers do.
         if entries.is_empty() || self.update.as_ref().is_some_and(|(programs, _)| programs.condition.is_none()) {
             return Ok(());
@@ -225,7 +233,8 @@ impl Upsert {
         if self.update.is_some() {
             return boxed(self.lock(execution, pipeline, &awaited)).await;
         }
-        awaited.extend(entries.keys().filter(|key| !is_row(key)).cloned());
+        let is_stored = |entry: &[u8]| key::split(entry).is_none_or(|(_, id, ..)| !rules.outdated.contains_key(&id));
+        awaited.extend(entries.keys().filter(|key| !is_row(key) && is_stored(key)).cloned());
         let remain = boxed(row_locks::outlast_writers(execution, pipeline, table, &awaited)).await?;
         if remain { Ok(()) } else { Err(crate::txn::stale_snapshot()) }
     }

@@ -23,6 +23,7 @@ mod events;
 mod failover;
 mod foreign_keys;
 mod lookup;
+mod outdated;
 mod output;
 mod part;
 pub(super) mod policies;

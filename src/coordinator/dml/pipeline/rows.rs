@@ -3,6 +3,7 @@
 use super::{
     Pipeline,
     foreign_keys::{self, Link},
+    outdated,
     output::Origin,
     policies::Policies,
     program::{evaluate, evaluate_unchecked, input_of},
@@ -19,7 +20,7 @@ use crate::{
         sqlstate::SqlState,
         value::Value,
     },
-    catalog::{Table, show_value, trigger::TriggerEvent},
+    catalog::{Table, index::Outdated, show_value, trigger::TriggerEvent},
     coordinator::{
         dml::insert::{count_row, row_id_nearby},
         execution::{
@@ -127,7 +128,7 @@ impl Stage {
     /// Lets inserts become a bulk load, unless the table's rules may run other statements meanwhile.
     pub fn loading(self, is_allowed: bool) -> Stage {
         let runs_statements = self.rules.programs().flat_map(|program| &program.expressions).any(may_run_statements);
-        let may_load = is_allowed && !self.triggers.has_before() && !runs_statements;
+        let may_load = is_allowed && !self.triggers.has_before() && !runs_statements && self.rules.outdated.is_empty();
         Stage { may_load, ..self }
     }
 
@@ -181,6 +182,9 @@ impl Stage {
         origin: Option<Origin>,
     ) -> Result<Vec<Row>> {
         let (rules, has_new) = (&*self.rules, self.event != TriggerEvent::Delete);
+        if rules.outdated.values().any(|reason| *reason == Outdated::OtherZones) {
+            boxed(outdated::await_withdrawal(execution, &rules.table)).await?;
+        }
         let domains = rules.domains.as_ref().filter(|_| has_new);
         if let Some(domains) = domains {
             of_new_rows(execution, pipeline, &domains.reading(|at| self.writes(at, &rows)), &rows).await?;
@@ -246,11 +250,14 @@ impl Stage {
             if self.event == TriggerEvent::Insert && row.line == 0 {
                 count_row(execution, &catalog, table, &writes);
             }
+            if !self.rules.outdated.is_empty() {
+                outdated::overwrite_entries(&self.rules, &mut writes);
+            }
             pipeline.output.push(execution, table, (writes, row.line), self.may_load).await?;
             if notes_moves {
                 note_move(execution, &layout, row)?;
             }
-            unique::queue(pipeline, table, &layout, row)?;
+            unique::queue(pipeline, &self.rules, &layout, row)?;
             self.links.iter().try_for_each(|link| link.queue(pipeline, table, row))?;
             if number % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
                 execution.connection.cancel.check()?;
@@ -375,7 +382,7 @@ pub fn with_failing_row(execution: &Execution<'_>, error: Error, table: &Table, 
     }
 }
 
-async fn add_index_values(
+pub(super) async fn add_index_values(
     execution: &mut Execution<'_>,
     pipeline: &Pipeline,
     program: &RowProgram,

@@ -2,27 +2,31 @@
 //!
 //! Of two transactions that write the same value, the second to check waits for the first one's lock, and then sees its row.
 //! Before a check fails, it waits for the transactions that are taking the value away from the other rows.
+//!
+//! An outdated unique index is checked here too, by a scan (`outdated.rs`).
 
 use super::{
     Pipeline,
     lookup::{Lookup, keys_at_once},
+    outdated::rows_by_key,
     row_locks::outlast_writers,
     rows::Row,
 };
 use crate::{
     base::{boxed::boxed, key, sqlstate::SqlState, value::Value},
-    catalog::{Catalog, Index, Table},
+    catalog::{Catalog, Index, Table, index::Outdated},
     coordinator::{
-        execution::{Execution, locking::unrecorded_values},
+        execution::{Execution, locking::unrecorded_values, write::layout},
         state::constraints::{Event, EventKind},
     },
     error::Result,
     kv::Level,
-    sql::modify::Layout,
+    sql::{modify::Layout, plan::write::TableRules},
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-fn positions(index: &Index) -> Vec<usize> {
+/// The stored positions of the key columns that are not computed.
+pub fn positions(index: &Index) -> Vec<usize> {
     index.columns.iter().filter(|part| part.expression().is_none()).map(|part| usize::from(part.column.0)).collect()
 }
 
@@ -41,10 +45,12 @@ async fn rows_with<'t>(
     }
 }
 
-/// Queues a check for each deferrable key that a row has got.
-pub fn queue(pipeline: &mut Pipeline, table: &Table, layout: &Layout<'_>, row: &Row) -> Result<()> {
-    let deferrable = table.indexes.iter().filter(|index| index.deferral.is_deferrable() && index.is_maintained());
-    for index in deferrable.filter(|_| !row.new.is_empty()) {
+/// Queues a check for each deferrable or outdated key that a row has got.
+pub fn queue(pipeline: &mut Pipeline, rules: &TableRules, layout: &Layout<'_>, row: &Row) -> Result<()> {
+    let table = &rules.table;
+    let is_checked =
+        |index: &&Index| index.deferral.is_deferrable() || index.unique && rules.outdated.contains_key(&index.id);
+    for index in table.indexes.iter().filter(is_checked).filter(|index| index.is_maintained() && !row.new.is_empty()) {
         let Some(key) = layout.unique_prefix(index, &row.new)? else { continue };
         let read = index.stored_sql().flat_map(|sql| sql.row_columns()).map(|column| usize::from(column.0));
         if row.changes(&Vec::from_iter(positions(index).into_iter().chain(read))) {
@@ -63,6 +69,10 @@ pub async fn check(execution: &mut Execution<'_>, pipeline: &mut Pipeline, event
         else {
             continue;
         };
+        if index.is_immediate() {
+            // Writing the entry has waited for the other writers of the value.
+            return Err(execution.connection.duplicate_key(key));
+        }
         let positions = positions(index);
         let mut lookup =
             rows_with(execution, pipeline, (table, index, &positions), std::slice::from_ref(values)).await?;
@@ -120,6 +130,12 @@ pub async fn duplicated(
     let Some((table, index)) = events.first().and_then(|event| index_of(&catalog, event)) else {
         return Ok(Vec::new());
     };
+    if index.stored_sql().next().is_some() {
+        let rules = boxed(pipeline.rules_of(execution, table.id)).await?;
+        if rules.outdated.contains_key(&index.id) {
+            return boxed(duplicated_in_rows(execution, pipeline, (&*rules, index), events)).await;
+        }
+    }
     let (positions, mut duplicated) = (positions(index), Vec::new());
     for part in events.chunks(if index.stored_sql().next().is_some() { 1 } else { keys_at_once(&positions) }) {
         let checks = part.iter().filter_map(|event| match &event.kind {
@@ -138,4 +154,30 @@ pub async fn duplicated(
         duplicated.extend(part.iter().zip(counts).filter(|(_, count)| *count > 1).map(|(event, _)| event.clone()));
     }
     Ok(duplicated)
+}
+
+/// The same for an outdated index, with one scan for all events.
+async fn duplicated_in_rows(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    (rules, index): (&TableRules, &Index),
+    mut events: Vec<Event>,
+) -> Result<Vec<Event>> {
+    let key_of = |event: &Event| match &event.kind {
+        EventKind::Unique { key, .. } => Some(key.clone()),
+        _ => None,
+    };
+    let (catalog, keys) = (execution.connection.catalog(), BTreeSet::from_iter(events.iter().filter_map(key_of)));
+    pipeline.output.flush(execution).await?;
+    if rules.outdated.get(&index.id) == Some(&Outdated::MixedZones) {
+        // Another node may compute another key for an equal row.
+        lock_values(execution, &rules.table, vec![layout(&catalog, &rules.table)?.common_key(index)?]).await?;
+    } else if !index.is_immediate() {
+        lock_values(execution, &rules.table, keys.iter().cloned().collect()).await?;
+    }
+    pipeline.output.renumber(execution);
+    let (view, _snapshot) = pipeline.output.latest_view(execution).await?;
+    let found = rows_by_key(execution, pipeline, (rules, index), &keys, view).await?;
+    events.retain(|event| key_of(event).and_then(|key| found.get(&key)).is_some_and(|(_, rows)| *rows > 1));
+    Ok(events)
 }

@@ -5,7 +5,7 @@ use super::{
     tree::{Kind, NodeId, Repeat, Tree},
 };
 use crate::{
-    base::{fiber, types::simple_lower},
+    base::{fiber, types::simple_lower, unicode},
     error::Result,
 };
 use regex_syntax::hir::Look;
@@ -171,7 +171,9 @@ impl<'a> Backtracker<'a> {
     fn holds(&self, look: Look, at: usize) -> bool {
         let (before, after) = (self.text[..at].chars().next_back(), self.text[at..].chars().next());
         let is_word = |next: Option<char>| {
-            next.is_some_and(|it| it.is_ascii_alphanumeric() || it == '_' || self.tree.unicode && it.is_alphabetic())
+            next.is_some_and(|it| {
+                it.is_ascii_alphanumeric() || it == '_' || self.tree.unicode && unicode::is_alphabetic(it)
+            })
         };
         match look {
             Look::Start => before.is_none(),
