@@ -77,14 +77,14 @@ def judge(verdict: Verdict, reference: Server, expected: Trace) -> Difference | 
         if name := documented(mismatch, reference.name):
             verdict.counts[f'comparisons with {reference.name} ended early: {name}'] += 1
             return None
-        if reference.name != POSTGRES:
+        if reference.name != POSTGRES and mismatch.expected.sqlstate != '40001':
             return difference
         for candidate in dict.fromkeys(tuple(it) for it in other_orders(mismatch, order) if it != order):
             trace = reference.play(normalize([steps[it] for it in candidate]), bool(found.state))
             trace.results = [result for _, result in sorted(zip(candidate, trace.results))]
             if first_mismatch(trace) > index:
                 order, expected = list(candidate), trace
-                verdict.counts['transactions reordered on PostgreSQL'] += 1
+                verdict.counts[f'transactions reordered on {reference.name}'] += 1
                 break
         else:
             return difference

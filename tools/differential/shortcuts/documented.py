@@ -59,7 +59,7 @@ def is_same_refusal(found: Result, expected: Result) -> bool:
 
 
 # After a difference of these two lists the servers may hold different data, so their comparison ends.
-# With shortcuts, a read by key can conflict with a change of a column that it has not returned.
+# Depending on how it ran, a read can conflict with a change of a column that it has not returned.
 FROM_BOTH: dict[str, Callable[[Mismatch], bool]] = {
     'a transaction fails with 40001 after a concurrent write (transactions.md)': lambda it:
         it.found.sqlstate == '40001' and it.has(it.ended_meanwhile(), WRITE_OR_LOCK)
@@ -81,7 +81,7 @@ FROM_POSTGRES: dict[str, Callable[[Mismatch], bool]] = {
         it.postgres_version < 18 and it.expected.sqlstate == '25P01' and it.step.sql.startswith(('LOCK', 'DECLARE')) and it.is_implicit(),
     'as in PostgreSQL 15, index builds and materialized views keep the search path': lambda it:
         it.postgres_version >= 17 and it.expected.sqlstate in ('42883', '42P01') and not it.found.sqlstate
-        and bool(re.match(r'(CREATE|REFRESH) (MATERIALIZED|UNIQUE|INDEX)|REINDEX|ANALYZE', it.step.sql)),
+        and bool(re.search(r'REFRESH|CREATE (UNIQUE|INDEX)|REINDEX|ANALYZE', it.step.sql)),
     'GRANT ALL omits MAINTAIN (recent-sql.md)': lambda it:
         it.postgres_version >= 17 and it.found.sqlstate == '42501' and it.step.sql.startswith(('REINDEX', 'REFRESH')),
     'a replaced view can drop the length or precision of a column (views.md)': lambda it:
@@ -97,7 +97,7 @@ def documented(mismatch: Mismatch, reference: str) -> str | None:
 
 
 def other_orders(mismatch: Mismatch, order: list[int]) -> Iterator[list[int]]:
-    """Orders of the steps in which PostgreSQL may have to run them, to give all of distdb's results.
+    """Orders of the steps in which the reference may have to run them, to give all of distdb's results.
 
     A write, a lock or a concurrent schema change moves distdb's snapshot forward if the transaction's earlier reads still hold
     (transactions.md). The transaction then acts as if it had begun there. One that PostgreSQL refuses as not serializable,
