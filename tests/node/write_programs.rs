@@ -163,7 +163,7 @@ fn locking_reads_and_new_children_hold_and_await_the_same_locks() {
             ("SELECT FROM parent FOR NO KEY UPDATE", CHILD, "1"),
             (LOCK, LOCK, "55P03"),
             (LOCK, "UPDATE t SET n = random() WHERE k = 1", "55P03"),
-            (LOCK, "UPDATE t SET n = (SELECT 1) WHERE k = 1 AND n = 7", "55P03"),
+            (LOCK, "UPDATE t SET n = (SELECT 1) WHERE k = 1 AND n = 7", "0"),
             (LOCK, "SELECT n FROM t WHERE k = 1 FOR SHARE SKIP LOCKED", "0"),
             (LOCK, "SELECT n FROM t WHERE k = 1 AND n = 7 FOR UPDATE", "0"),
             (LOCK, "SELECT n FROM t WHERE k = 1 LIMIT 0 FOR UPDATE", "0"),

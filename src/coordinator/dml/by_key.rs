@@ -51,7 +51,7 @@ pub async fn run_by_key(
     let Some((tablet, key, arguments)) = program.bind(context, keyspace) else { return Ok(Applied::GaveUp) };
     let step = RowStep { change: ChangeRef::Shared(program.change.clone()), key, arguments };
     let mut run = Run { statement, program, context, tablet, step };
-    let mut may_commit = can_commit(execution) && (!program.change.may_spread || keyspace.only_tablet().is_some());
+    let mut may_commit = commits_alone(execution) && (!program.change.may_spread || keyspace.only_tablet().is_some());
     let applied = loop {
         let attempt = match may_commit {
             true => run.commit(execution).await,
@@ -72,13 +72,6 @@ pub async fn run_by_key(
     applied
 }
 
-/// Whether the statement may commit in its call. No timeout interrupts that call, and in a cluster a lost leader may leave it unanswered.
-pub fn can_commit(execution: &Execution<'_>) -> bool {
-    let connection = &*execution.connection;
-    let has_timeout = connection.cancel.deadline().is_some() || connection.cancel.transaction_deadline().is_some();
-    commits_alone(execution) && !(has_timeout && connection.core.shard.router().has_other_nodes())
-}
-
 impl Run<'_> {
     /// Changes the row and commits. `None` if nothing was done, because that takes a transaction.
     async fn commit(&self, execution: &Execution<'_>) -> Result<Option<Applied>> {
@@ -87,8 +80,7 @@ impl Run<'_> {
         let router = connection.core.shard.router();
         let (clock, catalog) = (router.tablets().clock().now(), execution.state.admission.catalog());
         let call = CommitByProgram { step: self.step.clone(), clock, catalog, lock_timeout: connection.lock_timeout() };
-        // Not raced against a cancel: once it is sent its outcome must be known.
-        match router.call(self.tablet, call).await {
+        match connection.cancel.race_commit(router, router.call(self.tablet, call)).await {
             Ok(reply) => Ok(reply.inspect(|(_, at)| router.note_commit(*at)).map(|(applied, _)| applied)),
             Err(error) if error.has_lost_leader() && error.effect() == Effect::NotDone => Ok(None),
             Err(error) => Err(outcome_unknown(error)),

@@ -1,13 +1,13 @@
 //! INSERT. Many rows go on as a bulk load (`kv/transaction/load.rs`) once a batch is full.
 
 use crate::{
-    base::{batch::Batch, types::DataType, value::Value, write::Write},
+    base::{batch::Batch, boxed::boxed, types::DataType, value::Value, write::Write},
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
         gather::Query,
         kept::Kept,
-        write::{ROWS_BETWEEN_YIELDS, batch_for, deliver_writes, end_load, fail_load, layout, send_packs},
+        write::{ROWS_BETWEEN_YIELDS, batch_for, deliver_writes, end_load, fail_load, hold_table, layout, send_packs},
     },
     error::Result,
     kv::{Loader, WriteBatch},
@@ -39,6 +39,7 @@ pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context:
     execution.connection.begin_statement();
     let mut outlet = Outlet::Few(batch_for(execution.connection, &insert.table));
     let inserted = match insert_rows(execution, insert, &mut input, &mut outlet, context).await {
+        Ok(inserted) if inserted.0 == 0 => boxed(hold_table(execution, &insert.table)).await.map(|()| inserted),
         Ok(inserted) => end_insert(execution, &mut outlet).await.map(|()| inserted),
         Err(error) => Err(error),
     };

@@ -5,10 +5,13 @@
 //! buffer there. Writes for other shards (entries of global indexes, rows whose primary key changes) come back and are
 //! routed here. A row that is named by its whole primary key is locked before it is read.
 
-use super::lock_order::{lock_first_rows, spread_scan};
+use super::{
+    lock_order::{lock_first_rows, spread_scan},
+    pipeline::mode_of,
+};
 use crate::{
     base::{boxed::boxed, ids::TabletId, join::try_join_all, lock_mode::RowLockMode},
-    catalog::Table,
+    catalog::{Table, trigger::TriggerEvent},
     coordinator::execution::{
         Execution,
         gather::targets_of,
@@ -57,7 +60,12 @@ async fn change_rows(
         if let Some(watch) = &mut execution.state.watch {
             watch.measured = Default::default();
         }
-        let mode = if matches!(kind(), ModifyKind::Delete) { RowLockMode::Update } else { RowLockMode::NoKeyUpdate };
+        let mode = match kind() {
+            ModifyKind::Delete => RowLockMode::Update,
+            ModifyKind::Update { assignments } => {
+                mode_of(table, TriggerEvent::Update, &Vec::from_iter(assignments.iter().map(|(position, _)| *position)))
+            }
+        };
         boxed(lock_first_rows(execution, table, (input, scan), mode, context)).await?;
     }
     let patience = execution.connection.lock_timeout();

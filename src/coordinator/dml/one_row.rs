@@ -146,8 +146,10 @@ async fn commit(
     let snapshot = router.tablets().own().begin_snapshot();
     let tables = TableUses::planned(vec![TableUse::of(table)], execution.state.checked_catalog);
     let call = CommitOne { snapshot: snapshot.timestamp(), writes, tables };
-    // Not raced against a cancel: once it is sent its outcome must be known.
-    Ok(match router.call(tablet, call).await.map_err(outcome_unknown)? {
+    let cancel = &execution.connection.cancel;
+    let check = || cancel.check();
+    let reply = cancel.race_commit(router, router.call_until(tablet, call, Some(&check))).await;
+    Ok(match reply.map_err(outcome_unknown)? {
         CommitResult::Committed(at) => {
             router.note_commit(at);
             None

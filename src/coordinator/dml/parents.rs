@@ -1,7 +1,7 @@
 //! Writes the row of an INSERT program that has foreign keys, with the locks of the write pipeline and in its order: first the row,
 //! and then KEY SHARE on each parent. In autocommit, one call does it all if the row and its parents are on one tablet.
 
-use super::{Reference, by_key::can_commit, pipeline::is_replica};
+use super::{Reference, one_row::commits_alone, pipeline::is_replica};
 use crate::{
     base::{
         boxed::boxed,
@@ -57,7 +57,7 @@ pub async fn insert_child(
     parents: Vec<ParentRow<'_>>,
 ) -> Result<()> {
     let router = execution.connection.core.shard.router();
-    let may_commit = can_commit(execution) && router.is_enabled(Feature::RowPrograms);
+    let may_commit = commits_alone(execution) && router.is_enabled(Feature::RowPrograms);
     if let Some(tablet) = tablet.filter(|tablet| may_commit && parents.iter().all(|it| it.tablet == *tablet)) {
         let snapshot = router.tablets().own().begin_snapshot();
         let tables = Vec::from_iter(parents.iter().map(|it| &*it.parent.table).chain([table]).map(TableUse::of));
@@ -65,8 +65,7 @@ pub async fn insert_child(
         let copy = router.leaders_can_change().then(|| writes.clone());
         let tables = TableUses::planned(tables, execution.state.checked_catalog);
         let call = CommitChild { snapshot: snapshot.timestamp(), writes, tables, parents: keys };
-        // Not raced against a cancel: once it is sent its outcome must be known.
-        match (router.call(tablet, call).await, copy) {
+        match (execution.connection.cancel.race_commit(router, router.call(tablet, call)).await, copy) {
             (Ok(CommitResult::Committed(at)), _) => {
                 router.note_commit(at);
                 return Ok(());

@@ -14,15 +14,24 @@ use crate::{
     },
     catalog::Table,
     coordinator::state::{
-        connection::Connection, cursor_rows::CursorRow, notifications::Action, statement_locks::LockId,
+        connection::Connection,
+        cursor_rows::{CursorRow, locked_tables},
+        notifications::Action,
+        statement_locks::LockId,
     },
     error::{Error, Result},
     kv::{AdvisoryKey, KeyState, Level},
     rpc::calls::Notification,
     sql::{
-        expr::functions::locks::{Advisory, TransactionCall, locked_table, skips_locked},
+        expr::{
+            Expr,
+            functions::locks::{Advisory, TransactionCall, locked_table, skips_locked},
+        },
         modify::unique_positions,
-        plan::{Body, Node, Statement, expressions::walk},
+        plan::{
+            Body, Node, Statement,
+            expressions::{any, calls_volatile, walk},
+        },
     },
     txn::ReadView,
 };
@@ -42,8 +51,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
         TransactionCall::LockRow { table, key, mode, wait } => {
             execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
             before_nested_reads(execution).await?;
-            // A row that the cursor would leave out must not count toward its LIMIT.
-            if let Some(usage) = execution.connection.cursor_rows.fetching_under_limit(execution.state.depth)
+            if let Some(usage) = execution.connection.cursor_rows.skipping_at_lock(execution.state.depth)
                 && execution.connection.transaction.as_ref().is_some_and(|open| open.pending.cursors.contains(&usage))
                 && boxed(are_unchanged(execution, std::slice::from_ref(&key), usage.statement)).await? == [false]
             {
@@ -114,6 +122,40 @@ pub fn locks_on_fetch(statement: &Statement, connection: &Connection) -> bool {
     }
     let locks = locks_of(plan);
     !locks.is_empty() && locks.iter().all(|(_, skips)| *skips)
+}
+
+/// The plan of a query and those of its subqueries.
+fn plans_of(statement: &Statement) -> Vec<&Node> {
+    let mut plans: Vec<&Node> = Vec::new();
+    if let Body::Query(plan) = &statement.body {
+        plans.push(plan);
+        statement.subplans.iter().for_each(|subplan| plans.push(&subplan.plan));
+    }
+    plans
+}
+
+/// See [`CursorRow::has_inner_locks`].
+pub fn has_inner_locks(statement: &Statement) -> bool {
+    let plans = plans_of(statement);
+    let at_top = plans.first().map_or(0, |plan| locked_tables(plan).0.len());
+    plans.iter().map(|plan| locks_of(plan).len()).sum::<usize>() > at_top
+}
+
+/// Whether the query of a cursor runs twice. The first run takes the locks while the statement can still be retried. With inner locks
+/// its result does not tell which row comes from which, so the second run, at FETCH, leaves out those that have changed since. A
+/// query with volatile functions runs only once.
+pub fn runs_again_on_fetch(statement: &Statement) -> bool {
+    let is_lock = |expr: &Expr| any(expr, &|part| locked_table(part).is_some());
+    let is_volatile = |expr: &Expr| calls_volatile(expr) && !is_lock(expr);
+    let mut pending = plans_of(statement);
+    while let Some(node) = pending.pop() {
+        match node {
+            Node::Project { expressions, .. } if expressions.iter().any(is_volatile) => return false,
+            Node::Filter { predicate, .. } if is_volatile(predicate) => return false,
+            _ => pending.extend(node.inputs()),
+        }
+    }
+    has_inner_locks(statement) && !super::nested::may_write(statement)
 }
 
 /// Leaves out those of a cursor's next rows that it has locked, and that its transaction has changed or deleted since DECLARE.

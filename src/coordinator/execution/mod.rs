@@ -186,6 +186,7 @@ impl Execution<'_> {
             && self.connection.has_shortcuts()
             && self.connection.has_only_rows_pending()
             && !self.state.has_effects()
+            && self.connection.cancel.allows_commit_in_call(self.connection.core.shard.router())
     }
 
     /// Counts a read or write of the row with this user key, for the detection of hot spots.

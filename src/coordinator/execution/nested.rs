@@ -11,7 +11,7 @@ use super::{
     held_rows::{HeldRows, before_effect},
     host::runtime,
     kept::Kept,
-    locking::locks_on_fetch,
+    locking::{locks_on_fetch, runs_again_on_fetch},
     nested_retry::NestedRetry,
     plan::CachedPlan,
     read::{ReadRows, is_read, locking_program, run_program, start_read, try_read},
@@ -293,6 +293,12 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
                 let ready = runtime(&inner)?.command(&mut inner, plan, values).await?;
                 inner.apply_effects().await?;
                 (0, ready, None)
+            }
+            Body::Query(_) if locked.is_some() && runs_again_on_fetch(&statement) => {
+                locked.iter().for_each(|cursor| cursor.has_inner_locks.set(true));
+                let wanted = if locks_on_fetch(&statement, inner.connection) { 1 } else { ALL_ROWS };
+                run_query(&mut inner, &statement, values.clone(), wanted).await?;
+                start(&mut inner, &statement, values).await?
             }
             // A schema change can make the first lock stale, and only here can the statement still run again.
             Body::Query(_) if wanted >= CURSOR_ROWS && locks_on_fetch(&statement, inner.connection) => {

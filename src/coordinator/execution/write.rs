@@ -10,7 +10,7 @@ use crate::{
     catalog::{Catalog, Table, put_own_entries_first},
     coordinator::state::connection::Connection,
     error::{Error, Result},
-    kv::{InFlight, Loader, WriteBatch},
+    kv::{InFlight, Loader, WriteBatch, outcome_unknown},
     sql::modify::Layout,
 };
 use std::collections::BTreeMap;
@@ -41,14 +41,26 @@ pub async fn route_writes(execution: &mut Execution<'_>, batch: &mut WriteBatch,
 
 /// Sends what a statement has left. If that is all of an implicit transaction and goes to one tablet, it commits in the same hop.
 pub async fn deliver_writes(execution: &mut Execution<'_>, batch: &mut WriteBatch) -> Result<()> {
-    // Not raced against a cancel: once it is sent its outcome must be known.
-    if execution.may_commit_in_call()
-        && execution.transaction().try_commit_with(batch).await.map_err(|it| execution.connection.named(it))?
-    {
+    if execution.may_commit_in_call() && try_commit(execution, batch).await? {
         execution.connection.end_committed_transaction();
         return Ok(());
     }
     send_in_row_order(execution, batch).await
+}
+
+/// Commits the transaction with a batch in one hop. After false nothing has happened.
+async fn try_commit(execution: &mut Execution<'_>, batch: &mut WriteBatch) -> Result<bool> {
+    let (cancel, router) = (execution.connection.cancel.clone(), execution.connection.core.shard.router().clone());
+    let check = || cancel.check();
+    let committed = cancel.race_commit(&router, execution.transaction().commit_in_one_hop(batch, Some(&check))).await;
+    committed.map(|at| at.is_some()).map_err(|error| execution.connection.named(outcome_unknown(error)))
+}
+
+/// For a change that has found no rows: waits for the locks of its table and holds it, as its first write would have.
+pub async fn hold_table(execution: &mut Execution<'_>, table: &Table) -> Result<()> {
+    let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
+    let is_current = cancel.race(execution.transaction().use_table(table, lock_timeout)).await?;
+    if is_current { Ok(()) } else { Err(crate::txn::stale_snapshot()) }
 }
 
 /// Sends all writes, and waits for their locks in their order. No fragment of the transaction may be writing meanwhile.

@@ -22,7 +22,7 @@ use crate::{
         execution::{
             admission::{Entry, admit},
             kept::Kept,
-            locking::{locks_on_fetch, without_changed_rows},
+            locking::{has_inner_locks, locks_on_fetch, runs_again_on_fetch, without_changed_rows},
             nested::{locks_rows, next_recorded},
             plan_size::kept_bytes,
             read::point_read,
@@ -106,6 +106,7 @@ pub(super) async fn declare_cursor(
         .then(|| Box::new(Hold { ahead: Kept::spilling(&session.connection), sees_own_writes, is_lasting: false }));
     let fields = portal.prepared.shared_fields();
     let current = session.connection.cursor_rows.open(name, fields, &portal.prepared.plan().last().body, budget);
+    current.has_inner_locks.set(has_inner_locks(&prepared.plan().last()));
     portal.current = Some(current.clone());
     session.portals.insert(name, portal);
     let last_in_batch = session.last_in_batch;
@@ -144,10 +145,15 @@ async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec
     session.connection.open_transaction();
     let locks_later = locks_on_fetch(&prepared.plan().last(), &session.connection);
     if locks_rows(&prepared.plan().last()) && !locks_later {
-        boxed(run::start(session, prepared.clone(), values)).await?;
-        return Ok(std::mem::replace(&mut session.run, Run::None));
+        boxed(run::start(session, prepared.clone(), values.clone())).await?;
+        let run = std::mem::replace(&mut session.run, Run::None);
+        if !session.connection.cursor_rows.is_declaring() || !runs_again_on_fetch(&prepared.plan().last()) {
+            return Ok(run);
+        }
+        session.connection.cursor_rows.restart_recording();
+    } else {
+        session.connection.start_statement();
     }
-    session.connection.start_statement();
     let statement = match locks_later {
         true => boxed(hold_tables(&mut session.execution(), prepared.plan(), &values, Entry::INNER)).await?,
         false => admit(&mut session.execution(), prepared.plan(), &values, Entry::INNER).await?,

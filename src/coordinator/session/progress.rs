@@ -318,7 +318,8 @@ impl Session {
                     portal.failed = true;
                 }
                 self.connection.settings.roll_back_to(transaction.savepoints());
-                transaction.kv.release_after_failure().await;
+                let overdue = self.connection.cancel.rollback_overdue(self.connection.core.shard.router());
+                transaction.kv.release_after_failure(overdue).await;
                 self.connection.release_advisory_since_savepoint().await;
             }
             Some(_) => self.roll_back().await,

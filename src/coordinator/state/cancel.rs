@@ -1,14 +1,18 @@
 //! Stopping a statement that runs: a cancel request, a statement timeout, a client that is gone, or the node shutting
 //! down.
 //!
-//! Single-threaded. A statement awaits everything that may be given up through [`Cancel::race`]; commits are not raced,
-//! because once a commit is under way its outcome must be known. What is dropped is cancelled wherever it runs; besides, fragments
+//! Single-threaded. A statement awaits everything that may be given up through [`Cancel::race`]; a commit in flight may
+//! succeed, so it is never reported as cancelled ([`Cancel::race_commit`]). What is dropped is cancelled wherever it runs; besides, fragments
 //! and waits for locks take the statement's [deadline](Cancel::deadline()) along.
 
 use crate::{
-    base::sqlstate::SqlState,
+    base::{
+        boxed::{Boxed, boxed},
+        sqlstate::SqlState,
+    },
     env::{Env, Task, TaskClass},
-    error::{Error, Result},
+    error::{Effect, Error, Result},
+    rpc::Router,
 };
 use futures_lite::future;
 use std::{
@@ -21,6 +25,10 @@ use std::{
 
 /// How much later than its session others give a statement up: it is for the session to say why it ends.
 const GRACE: Duration = Duration::from_millis(100);
+
+/// How long a cancelled statement still waits for the outcome of its commit, and for the release of its locks.
+const COMMIT_GRACE: Duration = Duration::from_secs(1);
+const ROLLBACK_GRACE: Duration = Duration::from_millis(200);
 
 /// Why a statement stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,6 +172,43 @@ impl Cancel {
     #[inline]
     pub fn race<T>(&self, future: impl Future<Output = Result<T>>) -> impl Future<Output = Result<T>> {
         future::or(async { Err(self.requested().await) }, future)
+    }
+
+    /// Awaits a call that commits the statement. In a cluster it may stay unanswered for long, so a while after a cancel request it
+    /// fails with an unknown effect, which the caller reports as 40003.
+    #[inline]
+    pub fn race_commit<T>(
+        &self,
+        router: &Router,
+        call: impl Future<Output = Result<T>>,
+    ) -> impl Future<Output = Result<T>> {
+        future::or(call, async move { Err(self.overdue(router, COMMIT_GRACE).await.with_effect(Effect::Unknown)) })
+    }
+
+    /// Resolves when a cancelled statement has waited long enough for its rollback.
+    pub fn rollback_overdue<'a>(&'a self, router: &'a Router) -> Boxed<'a, ()> {
+        boxed(async move { drop(self.overdue(router, ROLLBACK_GRACE).await) })
+    }
+
+    /// Resolves `grace` after the statement was asked to stop. The tablets of a single node always answer, and a node that shuts down
+    /// cannot leave work to the background, so these wait on.
+    async fn overdue(&self, router: &Router, grace: Duration) -> Error {
+        if router.has_other_nodes() {
+            let error = self.requested().await;
+            if self.reason.get() != Some(Reason::Shutdown) {
+                boxed(router.env().sleep(grace)).await;
+                return error;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Whether a timeout lets the statement commit in its call. In a cluster, a leader that has just lost its majority would leave
+    /// the outcome unknown, whereas a write in a transaction simply times out.
+    #[inline]
+    pub fn allows_commit_in_call(&self, router: &Router) -> bool {
+        !router.has_other_nodes()
+            || self.deadline.get().is_none() && self.transaction_deadline.get().is_none() && self.reason.get().is_none()
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use std::{
-    cell::{OnceCell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::{BTreeMap, VecDeque},
     rc::{Rc, Weak},
 };
@@ -34,6 +34,8 @@ pub struct CursorRow {
     has_locks: bool,
     /// Whether a LIMIT or OFFSET counts the rows that it locks.
     pub has_limit: bool,
+    /// Whether it locks rows below a sort, a join or the like, or in a subquery.
+    pub has_inner_locks: Cell<bool>,
     current: RefCell<Option<(Vec<Value>, Keys)>>,
     /// Those of the rows that were not fetched yet.
     locked: RefCell<VecDeque<Keys>>,
@@ -60,7 +62,8 @@ impl CursorRow {
             _ => locked,
         };
         let (current, locked, held) = (RefCell::default(), RefCell::default(), RefCell::new(budget.hold(0)));
-        Rc::new(CursorRow { fields, tables, has_locks, has_limit, current, locked, held, usage: OnceCell::new() })
+        let (has_inner_locks, usage) = (Cell::new(false), OnceCell::new());
+        Rc::new(CursorRow { fields, tables, has_locks, has_limit, has_inner_locks, current, locked, held, usage })
     }
 
     /// The tables of which it may be able to name a row.
@@ -137,7 +140,7 @@ impl CursorRow {
 }
 
 /// The tables of the locking clause at the top of a plan, and whether there is a limit too.
-fn locked_tables(mut plan: &Node) -> (Vec<TableId>, bool) {
+pub fn locked_tables(mut plan: &Node) -> (Vec<TableId>, bool) {
     let (mut tables, mut has_limit) = (Vec::new(), false);
     loop {
         plan = match plan {
@@ -197,6 +200,8 @@ pub struct Recording {
     depth: u32,
     /// What it has locked last.
     last_locked: Keys,
+    /// The same cursor, also if it has no locking clause at the top of its query.
+    cursor: Weak<CursorRow>,
 }
 
 /// The current rows by the names of their cursors.
@@ -227,8 +232,9 @@ impl CursorRows {
 
     /// The query of a cursor goes on, and may lock the rows that it produces. Returns the recording that this interrupts.
     pub fn resume_recording(&mut self, row: Option<&Rc<CursorRow>>, depth: u32) -> Recording {
+        let cursor = row.map_or_else(Weak::new, Rc::downgrade);
         let row = row.filter(|row| row.has_locks).map_or_else(Weak::new, Rc::downgrade);
-        std::mem::replace(&mut self.recording, Recording { row, depth, last_locked: Keys::new() })
+        std::mem::replace(&mut self.recording, Recording { row, depth, last_locked: Keys::new(), cursor })
     }
 
     /// Whether the query that runs at this depth is that of a cursor with a locking clause.
@@ -236,10 +242,16 @@ impl CursorRows {
         self.recording.row.strong_count() > 0 && self.recording.depth == depth
     }
 
-    /// The cursor with a limit whose query runs at this depth for a FETCH.
-    pub fn fetching_under_limit(&self, depth: u32) -> Option<Rc<CursorUse>> {
-        let row = self.recording.row.upgrade().filter(|row| row.has_limit && self.recording.depth == depth)?;
-        row.usage.get().cloned()
+    /// The cursor whose query runs at this depth for a FETCH, if it must skip a changed row where it would lock it. Later the row would
+    /// have counted toward a limit, or could not be told from the others.
+    pub fn skipping_at_lock(&self, depth: u32) -> Option<Rc<CursorUse>> {
+        let row = self.recording.cursor.upgrade().filter(|_| self.recording.depth == depth)?;
+        row.usage.get().filter(|_| row.has_limit || row.has_inner_locks.get()).cloned()
+    }
+
+    /// Whether the running query is that of a DECLARE, and not of another portal.
+    pub fn is_declaring(&self) -> bool {
+        self.recording.cursor.upgrade().is_some_and(|row| row.usage.get().is_none())
     }
 
     /// The statement at this depth locks a row.

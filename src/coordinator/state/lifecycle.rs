@@ -228,7 +228,7 @@ impl Connection {
     pub async fn roll_back(&mut self) {
         let Some(transaction) = self.transaction.take() else { return };
         self.note_end(false);
-        transaction.kv.rollback().await;
+        transaction.kv.rollback_until(self.cancel.rollback_overdue(self.core.shard.router())).await;
         self.release_advisory_since_savepoint().await;
     }
 }

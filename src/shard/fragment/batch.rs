@@ -161,16 +161,10 @@ impl Part {
 
     async fn change(&self, run: &Run, writer: Writer, tables: &TableUses) -> Result<Option<BatchResult>, Failure> {
         let RowWriter { view, may_move, is_latest, .. } = self.caller;
-        let may_wait = writer.patience != Some(Duration::ZERO);
-        if may_wait && run.change.code.looks_first && !boxed(run.would_change(&view)).await {
-            return Ok(None);
-        }
-        let transactions = &self.tablet.transactions;
+        let looks_first = run.change.code.looks_first && writer.patience != Some(Duration::ZERO);
+        let (transactions, snapshot) = (&self.tablet.transactions, view.snapshot);
         let mut changing =
-            RowChange { transactions, writer, key: &run.key, snapshot: view.snapshot, may_move, is_latest };
-        if may_wait && matches!(run.change.code.action, Action::Lock) {
-            boxed(changing.lock_for_update(&tables.uses)).await?;
-        }
+            RowChange { transactions, writer, key: &run.key, snapshot, may_move, is_latest, looks_first };
         // The coordinator sends no program that writes to other tablets.
         let applied = changing.run(&tables.uses, |row, writes| Ok(run.apply(row, writes).0)).await?;
         Ok(if let Applied::Changed(returned) = applied { Some(BatchResult::Changed(returned)) } else { None })

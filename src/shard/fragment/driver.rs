@@ -2,7 +2,11 @@
 
 use super::{brought::Brought, exchange::Inbox, modify::Modifier, owner::TabletContext, source::Source};
 use crate::{
-    base::{batch::Batch, boxed::boxed, time::Timestamp},
+    base::{
+        batch::Batch,
+        boxed::{Boxed, boxed},
+        time::Timestamp,
+    },
     error::{Error, Result},
     fragment::scratch::ScratchFile,
     rpc::{FragmentRequest, Modify, Summary},
@@ -31,6 +35,8 @@ pub struct Driver {
     /// By the executor's numbers; `None` where one has ended.
     sources: Vec<Option<Feed>>,
     modifier: Option<Modifier>,
+    /// The same request without its change, until the fragment has started.
+    preview: Option<Box<FragmentRequest>>,
     has_started: bool,
     /// The leader's lease has outlasted a read at the view's snapshot, so later leaders commit after that snapshot.
     is_lease_checked: bool,
@@ -94,12 +100,17 @@ impl Driver {
             }
         };
         let sent = watched.then(|| nothing_sent(&tablet));
+        let preview = modifier.is_some().then(|| {
+            let (context, modify, time_left) = (context.clone(), None, None);
+            Box::new(FragmentRequest { plan, context, view, positions, modify, watched, in_background, time_left })
+        });
         Ok(Driver {
             _reader: tablet.transactions.add_reader(),
             tablet,
             executor,
             sources,
             modifier,
+            preview,
             has_started: false,
             is_lease_checked: false,
             view,
@@ -145,13 +156,23 @@ impl Driver {
         Ok(())
     }
 
-    /// Locks the only row there is to change, so that what is read of it is what will be changed.
+    /// Locks the only row there is to change, so that what is read of it is what will be changed. It waits for another
+    /// transaction only if the statement selects the version that its snapshot shows.
     async fn lock_first(&mut self) -> Result<()> {
         let (Some(modifier), [Some(Feed::Own(source))]) = (&mut self.modifier, &mut self.sources[..]) else {
             return Ok(());
         };
         source.evaluate_bounds().await?;
         let Some(key) = source.only_key() else { return Ok(()) };
+        if let Some(preview) = self.preview.take()
+            && modifier.is_contended(key).await?
+        {
+            let Some(row) = first_rows(self.tablet.clone(), *preview).await? else {
+                self.sources[0] = None;
+                return Ok(());
+            };
+            boxed(modifier.await_row(key, &row)).await?;
+        }
         let snapshot = modifier.lock(key).await?;
         source.move_to(snapshot);
         Ok(())
@@ -183,6 +204,7 @@ impl Driver {
         if !std::mem::replace(&mut self.has_started, true) {
             if let Some(modifier) = &self.modifier {
                 modifier.confirm_leader().await?;
+                modifier.hold_table().await?;
             }
             self.connect().await?;
             self.lock_first().await?;
@@ -252,6 +274,15 @@ impl Driver {
         }
         summary
     }
+}
+
+/// The first batch of a fragment that only reads.
+fn first_rows(tablet: TabletContext, request: FragmentRequest) -> Boxed<'static, Result<Option<Batch>>> {
+    boxed(async move {
+        let env = tablet.fragments.env().clone();
+        let mut driver = env.run_preemptible(|| Driver::new(tablet, request)).await?;
+        driver.next().await
+    })
 }
 
 /// The measurement of one fragment on this core before its first rows.

@@ -12,6 +12,7 @@ use crate::{
         fiber,
         ids::TabletId,
         join::join_all,
+        lock_mode::LockMode,
         time::Timestamp,
         value::Value,
         write::Write,
@@ -21,10 +22,10 @@ use crate::{
     rpc::{Modify, ModifyKind, Summary, calls},
     sql::{
         expr::{self, Context},
-        modify::Layout,
+        modify::{Layout, unique_positions},
         plan::Scan,
     },
-    txn::{ReadView, Writer},
+    txn::{ReadView, WriteLock, Writer},
 };
 use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::Poll};
 
@@ -99,13 +100,37 @@ impl Modifier {
         self.tablet.read_barrier_for(self.writer.transaction).await
     }
 
+    /// Waits for the locks of the table and holds it from then on, whether or not a row is going to change.
+    pub async fn hold_table(&self) -> Result<()> {
+        let admitted = self.tablet.transactions.admit(&self.writer, &self.modify.tables.uses).await;
+        admitted.map_err(|failure| self.tablet.error(failure))
+    }
+
+    /// Whether another transaction holds a row.
+    pub async fn is_contended(&self, key: &[u8]) -> Result<bool> {
+        let lock = WriteLock { transactions: &self.tablet.transactions, writer: &self.writer, key };
+        lock.is_contended().await.map_err(|failure| self.tablet.error(failure))
+    }
+
+    /// Precedes [`Modifier::lock`] for such a row: waits for the mode that changing the version in `row` takes.
+    pub async fn await_row(&self, key: &[u8], row: &Batch) -> Result<()> {
+        let lock = WriteLock { transactions: &self.tablet.transactions, writer: &self.writer, key };
+        let table = &*self.modify.table;
+        let is_key = |position: usize| table.key_positions().chain(unique_positions(table)).any(|it| it == position);
+        let mode = match &self.modify.kind {
+            ModifyKind::Update { assignments } if assignments.iter().any(|(position, _)| is_key(*position)) => {
+                // An error counts only if the locked version gives it too.
+                let writes = self.evaluate(|| self.writes(row)).await.map(|(writes, _)| writes);
+                lock.mode_for(&writes.unwrap_or_default())
+            }
+            kind => LockMode::of_write(matches!(kind, ModifyKind::Delete)),
+        };
+        lock.acquire(mode).await.map_err(|failure| self.tablet.error(failure))
+    }
+
     /// Locks the only row that is going to be changed; gives the snapshot to read it at.
     pub async fn lock(&mut self, key: &[u8]) -> Result<Timestamp> {
         let transactions = &self.tablet.transactions;
-        transactions
-            .admit(&self.writer, &self.modify.tables.uses)
-            .await
-            .map_err(|failure| self.tablet.error(failure))?;
         let locked = transactions.lock(&self.writer, key, self.view.snapshot, self.modify.may_move).await;
         let snapshot = locked.map_err(|failure| self.tablet.error(failure))?;
         self.summary.locked = true;

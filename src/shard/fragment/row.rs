@@ -56,6 +56,7 @@ impl TabletContext {
         let began = watched.then(|| self.fragments.env().now());
         self.confirm_change(&writer, view.snapshot, vouch).await?;
         let mut modifier = Modifier::new(self.clone(), modify, writer, scan, context.clone(), view)?;
+        modifier.hold_table().await?;
         let locked_at = modifier.lock(&key).await?;
         let view = ReadView { snapshot: if vouch.is_latest { modifier.move_to_now()? } else { locked_at }, ..view };
         let wanted = output::wanted(scan)?;

@@ -1,7 +1,7 @@
 //! Runs write programs at the tablets of their rows.
 
 use crate::{
-    base::{boxed::boxed, hash::HashMap, value::Value, write::Write},
+    base::{hash::HashMap, value::Value, write::Write},
     error::Result,
     rpc::{
         Handling, Response,
@@ -11,7 +11,7 @@ use crate::{
     },
     sql::program::change::{Applied, CompiledChange},
     tablet::{LockedRow, Tablet, confirm::Vouch},
-    txn::{ReadView, TableUse, Writer},
+    txn::{TableUse, Writer},
 };
 use std::{cell::RefCell, sync::Arc};
 
@@ -87,12 +87,8 @@ impl Run {
     async fn change(self, writer: Writer, caller: Box<RowWriter>, wants_row: bool) -> Result<StepOutcome> {
         let (snapshot, vouch) =
             (caller.view.snapshot, Vouch { follower: caller.follower, is_latest: caller.is_latest });
-        if self.change.code.looks_first && !boxed(self.would_change(&caller.view)).await {
-            // The caller will expect its transaction at the leader.
-            boxed(self.tablet.confirm_change(&writer, snapshot, vouch)).await?;
-            return Ok(StepOutcome { applied: Applied::GaveUp, remote: Vec::new(), moved: None, row: None });
-        }
-        let row = LockedRow { key: &self.key, snapshot, tables: &caller.tables, may_move: caller.may_move, vouch };
+        let (may_move, looks_first) = (caller.may_move, self.change.code.looks_first);
+        let row = LockedRow { key: &self.key, snapshot, tables: &caller.tables, may_move, looks_first, vouch };
         let apply = |row: Option<&[u8]>, writes: &mut Vec<Write>| {
             let (applied, remote) = self.apply(row, writes);
             let own = writes.iter().rfind(|write| wants_row && write.key == self.key).and_then(Write::value);
@@ -100,13 +96,6 @@ impl Run {
         };
         let ((applied, remote, row), moved) = self.tablet.change_locked_row(writer, row, apply).await?;
         Ok(StepOutcome { applied, remote, moved, row })
-    }
-
-    /// Whether it would change the row that a view shows. That only decides whether to lock the row, so it needs no read barrier.
-    pub async fn would_change(&self, view: &ReadView) -> bool {
-        let changes = |row: Option<&[u8]>| matches!(self.apply(row, &mut Vec::new()).0, Applied::Changed(_));
-        let found = self.tablet.transactions.get_with(view, &self.key, |row| changes(Some(row))).await;
-        found.is_ok_and(|found| found.unwrap_or_else(|| changes(None)))
     }
 
     /// Adds this tablet's writes for a row to `writes`, and returns those of other tablets.

@@ -49,6 +49,6 @@ pub use request::{Request, Response, Routed, ToTablet};
 pub use route::Origin;
 pub use router::{Dispatcher, Router};
 pub(crate) use search::Location;
-pub use search::is_elsewhere;
+pub use search::{Interrupt, is_elsewhere};
 pub use status::{ScratchStatistics, Status};
 pub(crate) use stream::{Distant, Next};

@@ -7,13 +7,13 @@ use super::{
     multi,
     peer::Peer,
     registry::Registry,
-    search::{self, Location, is_elsewhere},
+    search::{self, Interrupt, Location, is_elsewhere},
     topology::TopologyCache,
     traffic::Traffic,
 };
 use crate::{
     base::{
-        boxed::boxed,
+        boxed::{Boxed, boxed},
         features::{Build, Feature},
         ids::{NodeId, Seat, ShardId, TabletId, TransactionId},
         sqlstate::SqlState,
@@ -101,6 +101,36 @@ impl Router {
         self.take_reply::<C>(waiting.await?, tablet, opens)
     }
 
+    /// The same for a call that carries a whole transaction. An error of `interrupt` means that nothing was committed.
+    pub async fn call_until<C: Call<Family = calls::TabletRequest>>(
+        &self,
+        tablet: TabletId,
+        call: C,
+        interrupt: Interrupt<'_>,
+    ) -> Result<C::Reply> {
+        let waiting = self.start_until(tablet, self.request_for(tablet, call), interrupt);
+        waiting.await?.into_reply::<C>()
+    }
+
+    fn start_until<'a>(&'a self, tablet: TabletId, call: Request, stop: Interrupt<'a>) -> Boxed<'a, Result<Response>> {
+        match self.network().filter(|_| self.local_core(tablet).is_none()) {
+            Some(network) if self.needs_only_search(tablet) => {
+                self.0.traffic.tablet_calls.increment();
+                Box::pin(search::call(self, network, tablet, Origin::ThisNode, call, stop))
+            }
+            Some(_) => Box::pin(self.send(tablet, Origin::ThisNode, call, stop)),
+            None => match self.start(tablet, call) {
+                Handling::Pending(waiting) => waiting,
+                done => Box::pin(done.finish()),
+            },
+        }
+    }
+
+    /// Whether a plain call of a replicated tablet can skip the checks of [`Router::send`].
+    fn needs_only_search(&self, tablet: TabletId) -> bool {
+        tablet.as_follower().is_none() && self.floor() == Timestamp::MIN && self.0.tablets.get(tablet).is_none()
+    }
+
     fn take_reply<C: Call<Family: Routed>>(
         &self,
         response: Response,
@@ -117,14 +147,15 @@ impl Router {
         let is_plain = matches!(request, Request::Tablet(_) | Request::Fragment(_));
         let Some(core) = self.local_core(tablet).filter(|_| is_plain) else {
             let router = self.clone();
-            let needs_no_check = is_plain && tablet.as_follower().is_none() && self.floor() == Timestamp::MIN;
-            if needs_no_check && self.0.tablets.get(tablet).is_none() {
+            if is_plain && self.needs_only_search(tablet) {
                 self.0.traffic.tablet_calls.increment();
                 return Handling::Pending(Box::pin(async move {
-                    search::call(&router, router.require_network()?, tablet, Origin::ThisNode, request).await
+                    search::call(&router, router.require_network()?, tablet, Origin::ThisNode, request, None).await
                 }));
             }
-            return Handling::Pending(Box::pin(async move { router.send(tablet, Origin::ThisNode, request).await }));
+            return Handling::Pending(Box::pin(
+                async move { router.send(tablet, Origin::ThisNode, request, None).await },
+            ));
         };
         self.0.traffic.tablet_calls.increment();
         if core == self.core() {
@@ -256,7 +287,13 @@ impl Router {
     }
 
     /// Delivers a request to the core that serves a tablet.
-    pub(crate) async fn send(&self, tablet: TabletId, origin: Origin, mut request: Request) -> Result<Response> {
+    pub(crate) async fn send(
+        &self,
+        tablet: TabletId,
+        origin: Origin,
+        mut request: Request,
+        interrupt: Interrupt<'_>,
+    ) -> Result<Response> {
         self.0.traffic.tablet_calls.increment();
         if matches!(request, Request::Control(ControlRequest::AllocateEpoch(_) | ControlRequest::AllocateEpochWith(_)))
         {
@@ -286,7 +323,7 @@ impl Router {
         } else if let Some(core) = self.local_core(tablet) {
             return self.peer(core)?.call(&self.0.tablets, tablet, request).await;
         }
-        boxed(search::call(self, self.require_network()?, tablet, origin, request)).await
+        boxed(search::call(self, self.require_network()?, tablet, origin, request, interrupt)).await
     }
 
     /// Delivers a request to a core of this node.

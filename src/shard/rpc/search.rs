@@ -41,6 +41,9 @@ const FORWARD_AGAIN: Duration = Duration::from_millis(500);
 /// The pause after a round in which no replica accepted the request.
 const SEARCH_PAUSE: Duration = Duration::from_millis(20);
 
+/// Asked between the rounds of a search, when no attempt is in flight and none has had an effect. Its error ends the search.
+pub type Interrupt<'a> = Option<&'a dyn Fn() -> Result<()>>;
+
 /// Where a fragment runs.
 pub enum Location {
     /// On a core of this node, where it has yet to be started.
@@ -55,6 +58,7 @@ async fn search<T, F: Future<Output = Result<T>>>(
     network: &Network,
     (tablet, origin): (TabletId, Origin),
     (changes, search_time): (bool, Duration),
+    interrupt: Interrupt<'_>,
     attempt: impl Fn(Route) -> F,
 ) -> Result<T> {
     let began = env.recently();
@@ -89,6 +93,7 @@ async fn search<T, F: Future<Output = Result<T>>>(
             return Err(no_leader(network, tablet, last));
         }
         env.sleep(SEARCH_PAUSE).await;
+        interrupt.map_or(Ok(()), |check| check())?;
     }
 }
 
@@ -99,6 +104,7 @@ pub(super) async fn call(
     tablet: TabletId,
     origin: Origin,
     request: Request,
+    interrupt: Interrupt<'_>,
 ) -> Result<Response> {
     // The snapshots of a multi-leader replica mean nothing to another one.
     if ![Timestamp::MIN, Timestamp::MAX].contains(&request.timestamp()) && network.is_multi(tablet) {
@@ -133,7 +139,7 @@ pub(super) async fn call(
             }
         }
     };
-    search(router.env(), network, (tablet, origin), (changes, search_time), attempt).await
+    search(router.env(), network, (tablet, origin), (changes, search_time), interrupt, attempt).await
 }
 
 /// Starts a fragment at a leader on another node, or finds that this node leads the tablet.
@@ -155,7 +161,7 @@ pub(super) async fn fragment(
             start_fragment(router, (tablet, request), |body| route.address(body), time, budget).await
         }
     };
-    search(env, network, (tablet, origin), (request.modify.is_some(), SEARCH_MAX), attempt).await
+    search(env, network, (tablet, origin), (request.modify.is_some(), SEARCH_MAX), None, attempt).await
 }
 
 /// Starts a fragment on another node. `address` gives the receiver of the encoded request, and the bytes for it.

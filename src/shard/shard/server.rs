@@ -132,10 +132,10 @@ async fn answer(shard: &Shard, asked: &transport::Request, address: Address, req
     let (router, Address { tablet, is_forwarded }) = (shard.router(), address);
     if is_forwarded {
         shard.sequencer().shared().saw(request.timestamp());
-        return boxed(router.send(tablet, Origin::OtherNode, request)).await;
+        return boxed(router.send(tablet, Origin::OtherNode, request, None)).await;
     }
     let is_own = |change: &Change| matches!(change, Change::Join(joining) if joining.member.name == *asked.from.name);
-    let to_system = |request| Box::pin(router.send(CLUSTER_SYSTEM_TABLET, Origin::ThisNode, request));
+    let to_system = |request| Box::pin(router.send(CLUSTER_SYSTEM_TABLET, Origin::ThisNode, request, None));
     let is_behind =
         |version: u64| asked.from.affiliation.cluster == router.topology().id && version < router.topology().version;
     match (check_member(shard, &asked.from), &request) {

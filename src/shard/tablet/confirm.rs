@@ -34,6 +34,8 @@ pub struct LockedRow<'a> {
     pub tables: &'a TableUses,
     /// The transaction has read nothing, so its snapshot may move past a newer version of the row.
     pub may_move: bool,
+    /// The change is tried on the row that the statement sees before the row is locked.
+    pub looks_first: bool,
     pub vouch: Vouch,
 }
 
@@ -59,7 +61,7 @@ impl Tablet {
         &self,
         writer: Writer,
         row: LockedRow<'_>,
-        change: impl FnOnce(Option<&[u8]>, &mut Vec<Write>) -> Result<R>,
+        change: impl FnMut(Option<&[u8]>, &mut Vec<Write>) -> Result<R>,
     ) -> Result<(R, Option<Timestamp>)> {
         if self.is_replicated() {
             boxed(self.confirm_change(&writer, row.snapshot, row.vouch)).await?;
@@ -71,6 +73,7 @@ impl Tablet {
             snapshot: row.snapshot,
             may_move: row.may_move,
             is_latest: row.vouch.is_latest,
+            looks_first: row.looks_first,
         };
         let reply = changing.run(&row.tables.uses, change).await.map_err(|failure| self.error(failure));
         if self.is_replicated() && !reply.as_ref().is_err_and(|error| error.has_lost_leader()) {

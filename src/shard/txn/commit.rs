@@ -15,7 +15,8 @@ use super::{
     row_locks::{excludes_blind_commit, key_share_marker},
     spill::pairs,
     state::{Counters, Open, State},
-    write::{Obstacle, Tried, doom, mode_of},
+    write::{Obstacle, Tried, doom},
+    write_lock::mode_of,
 };
 use crate::{
     base::{

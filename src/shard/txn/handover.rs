@@ -228,7 +228,11 @@ fn export(transaction: TransactionId, open: &Open) -> OpenTransaction {
     });
     // The successor may lack SSTables of the bulk that is being installed. Its statement fails.
     let spilled = open.spilled.iter().filter(|(_, version)| Some(*version) != open.installing_version());
-    let spilled = spilled.map(|&(statement, version)| SpilledVersion { statement, version: version.0 });
+    let spilled = spilled.map(|&(statement, version)| SpilledVersion {
+        statement,
+        version: version.0,
+        preserves_keys: open.key_preserving.binary_search(&version).is_ok(),
+    });
     let tables = open.tables.iter().zip(&open.table_statements).map(|(used, &(first, last))| WrittenTable {
         table: used.table.0,
         version: used.version,
@@ -273,6 +277,8 @@ fn import(exported: OpenTransaction, mut open: Open) -> Open {
     open.locked.are_wanted = exported.wants_locks;
     open.spilled = exported.spilled.iter().map(|spilled| (spilled.statement, Timestamp(spilled.version))).collect();
     open.own = open.spilled.iter().map(|(_, version)| *version).collect();
+    let key_preserving = exported.spilled.iter().filter(|spilled| spilled.preserves_keys);
+    open.key_preserving = key_preserving.map(|spilled| Timestamp(spilled.version)).collect();
     open.spilled_storages = exported.spilled_storages.into_iter().map(StorageId).collect();
     for WrittenTable { table, version, first_statement, last_statement } in exported.tables {
         open.tables.push(TableUse::new(TableId(table), version));

@@ -23,7 +23,8 @@ use super::{
     pending::{HashedMap, Pending, key_hash},
     record::Encoder,
     state::{Counters, Open},
-    write::{Obstacle, Tried, Writer},
+    write::{Obstacle, Writer},
+    write_lock::WriteLock,
 };
 use crate::{
     base::{boxed::boxed, ids::TransactionId, lock_mode::LockMode, pack::Pack, time::Timestamp},
@@ -362,7 +363,8 @@ impl Transactions {
                 Ok(Next::Hash) => hashes = Some(self.hashes(&bulk).await),
                 Ok(Next::Wait(obstacle)) => self.wait_out(writer, obstacle).await?,
                 Ok(Next::Lock(key)) => {
-                    if let Tried::Wait(obstacle) = self.try_lock(writer, &key)? {
+                    let lock = WriteLock { transactions: self, writer, key: &key };
+                    if let Some(obstacle) = lock.try_acquire(LockMode::of_write(false))? {
                         self.wait_out(writer, obstacle).await?;
                     }
                 }

@@ -9,7 +9,8 @@ use super::{
     failure::stale,
     lock_names::is_name,
     pending::{Pending, key_hash},
-    write::{Obstacle, Tried, Writer, acquire, reduce_lock, take_lock},
+    write::{Obstacle, Tried, Writer},
+    write_lock::{acquire, is_buffered, reduce_lock, take_lock},
 };
 use crate::{
     base::{ids::TransactionId, lock_mode::LockMode, time::Timestamp},
@@ -59,7 +60,7 @@ impl Transactions {
 
     async fn lock_key(&self, writer: &Writer, key: &[u8], request: LockRequest) -> Result<KeyState, Failure> {
         self.wait_for_earlier_leases(writer, key).await?;
-        let held = {
+        let mut held = {
             let mut state = self.0.state.borrow_mut();
             let open = writer.open(&mut state)?;
             open.locked.are_wanted = true;
@@ -75,12 +76,22 @@ impl Transactions {
             let tried = match self.try_acquire(writer, key, request, &mut granted_at)? {
                 Some(obstacle) => Tried::Wait(obstacle),
                 None if is_name(key) => Tried::Done(KeyState::Locked),
+                None if request.mode == LockMode::AccessShare && !request.is_covered => {
+                    self.check_locked_row(writer, key, self.newest_for_key_share(writer, key).await?, request)?
+                }
                 None => self.check_locked_row(writer, key, self.newest(key).await?, request)?,
             };
             match tried {
                 Tried::Done(KeyState::Missing) if request.mode == LockMode::SHARED_KEY => break KeyState::Locked,
                 Tried::Done(found) => break found,
                 Tried::Wait(Obstacle::Lock(..) | Obstacle::Version(_)) if !request.waits => break KeyState::Skipped,
+                Tried::Wait(version @ Obstacle::Version(_)) => {
+                    // The owner of the version needs the lock for its next write of the key.
+                    self.unlock(writer, key);
+                    (held, granted_at) =
+                        (self.0.state.borrow().locks.modes_of(key_hash(key), writer.transaction), None);
+                    self.wait_for(writer, version).await?;
+                }
                 Tried::Wait(obstacle) => self.wait_for(writer, obstacle).await?,
                 Tried::Read => {}
             }
@@ -112,8 +123,7 @@ impl Transactions {
         }
         // SHARE is the weakest mode that waits for an update too.
         let awaited = if is_covered { LockMode::RowShare } else { mode };
-        let writes = |holder| state.open.get(&holder).is_some_and(|open| open.buffer.newest(key) != Own::Nothing);
-        let needs_lock = !is_covered || state.locks.holders_against(key_hash(key), awaited).any(writes);
+        let needs_lock = !is_covered || is_buffered(&state, key);
         if needs_lock && let Some(obstacle) = acquire(&mut state, writer, key, awaited)? {
             return Ok(Some(obstacle));
         }

@@ -101,6 +101,7 @@ mod undo;
 mod unlocked;
 mod waits;
 mod write;
+mod write_lock;
 
 pub use aborted::Expected;
 pub use applying::Changes;
@@ -143,6 +144,7 @@ pub use two_phase::{InDoubt, Outcome};
 pub use unlocked::{UnlockedCommit, UnlockedWriter};
 pub use waits::WaitsFor;
 pub use write::Writer;
+pub(crate) use write_lock::WriteLock;
 
 use crate::{
     base::{

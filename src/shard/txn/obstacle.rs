@@ -2,12 +2,15 @@
 
 use super::{
     Failure, Transactions,
+    buffer::Own,
     failure::{deadlock, lock_timeout, stale, too_many_waits},
     locks::{Refused, Wait},
+    pending::key_hash,
     sequencer::Sequencer,
     state::{Counters, State},
     waits::WaitsFor,
-    write::{Obstacle, Tried, Writer, take_lock},
+    write::{Obstacle, Writer},
+    write_lock::{WriteLock, reduce_lock},
 };
 use crate::{
     base::{boxed::boxed, ids::TransactionId, limits::LOCK_WAITERS_MAX, lock_mode::LockMode, time::Timestamp},
@@ -26,12 +29,7 @@ impl Transactions {
         snapshot: Timestamp,
         may_move: bool,
     ) -> Result<Timestamp, Failure> {
-        loop {
-            match self.try_lock(writer, key)? {
-                Tried::Done(()) | Tried::Read => break,
-                Tried::Wait(obstacle) => self.wait_for(writer, obstacle).await?,
-            }
-        }
+        WriteLock { transactions: self, writer, key }.acquire(LockMode::of_write(false)).await?;
         let newest = match self.0.lsm.newest_cached(key)? {
             Newest::Unknown => self.newest(key).await?,
             newest => newest,
@@ -75,10 +73,15 @@ impl Transactions {
         Ok(open.snapshot)
     }
 
-    pub(super) fn try_lock(&self, writer: &Writer, key: &[u8]) -> Result<Tried<()>, Failure> {
+    /// Releases the lock that [`Transactions::lock`] took ahead of a write that did not follow, unless an earlier statement
+    /// has written or locked the key.
+    pub fn unlock(&self, writer: &Writer, key: &[u8]) {
         let mut state = self.0.state.borrow_mut();
-        writer.open(&mut state)?;
-        Ok(take_lock(&mut state, writer, key, LockMode::of_write(false))?.map_or(Tried::Done(()), Tried::Wait))
+        let Ok(open) = writer.open(&mut state) else { return };
+        if open.buffer.newest(key) == Own::Nothing {
+            let kept = open.locked.modes_of(key);
+            reduce_lock(&mut state, writer.transaction, key_hash(key), kept);
+        }
     }
 
     /// Waits until an obstacle is gone, as long as the writer has patience.

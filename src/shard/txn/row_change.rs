@@ -2,16 +2,16 @@
 //!
 //! Under the row's lock, and with no commit of it pending, the newest version answers all three questions: whether the snapshot is
 //! too old, what the row holds, and whether the write conflicts.
+//!
+//! If another transaction holds the row, the statement first tries its change on the row that it sees. As in PostgreSQL, it waits only
+//! if it would change that row, and for the mode which that change needs.
 
-use super::{
-    Failure, ReadView, TableUse, Transactions, Writer,
-    buffer::Own,
-    write::{Tried, take_lock},
-};
+use super::{Failure, ReadView, TableUse, Transactions, Writer, buffer::Own, write_lock::WriteLock};
 use crate::{
     base::{boxed::boxed, lock_mode::LockMode, time::Timestamp, write::Write},
     storage::lsm::{Newest, Resolution, ValueRef},
 };
+use std::{ops::ControlFlow, time::Duration};
 
 /// A statement's change of one row.
 pub struct RowChange<'a> {
@@ -24,6 +24,8 @@ pub struct RowChange<'a> {
     pub may_move: bool,
     /// The snapshot may be old, and the latest row is to be changed.
     pub is_latest: bool,
+    /// The change is tried before the lock even if the row is free. A newer version then matters only to a statement that would write.
+    pub looks_first: bool,
 }
 
 /// The row that a statement sees.
@@ -34,18 +36,23 @@ enum Row {
 }
 
 impl RowChange<'_> {
-    /// Locks the row, and buffers the writes that `change` makes of it. If there are none, it releases the lock.
+    /// Locks the row, and buffers the writes that `change` makes of it. If there are none, it releases the lock. Only the last
+    /// call of `change` counts.
     pub async fn run<R>(
         &mut self,
         tables: &[TableUse],
-        change: impl FnOnce(Option<&[u8]>, &mut Vec<Write>) -> crate::Result<R>,
+        mut change: impl FnMut(Option<&[u8]>, &mut Vec<Write>) -> crate::Result<R>,
     ) -> Result<R, Failure> {
         let transactions = self.transactions;
         transactions.admit(&self.writer, tables).await?;
         transactions.0.lsm.throttle().await;
-        let row = match self.try_read()? {
+        let free = if self.looks_first { None } else { self.try_read(LockMode::of_write(false))? };
+        let row = match free {
             Some(row) => row,
-            None => Row::Copy(boxed(self.read()).await?),
+            None => match boxed(self.look_and_read(&mut change)).await? {
+                ControlFlow::Continue(row) => row,
+                ControlFlow::Break(reply) => return Ok(reply),
+            },
         };
         let mut writes = Vec::new();
         let (reply, newest) = match row {
@@ -62,17 +69,31 @@ impl RowChange<'_> {
         Ok(reply)
     }
 
-    /// Precedes [`RowChange::run`] for FOR UPDATE. That takes the lock of an update first, and holding it while waiting for a holder of
-    /// KEY SHARE would deadlock with that holder's own update.
-    pub(crate) async fn lock_for_update(&self, tables: &[TableUse]) -> Result<(), Failure> {
-        let (transactions, mode) = (self.transactions, LockMode::of_write(true));
-        transactions.admit(&self.writer, tables).await?;
-        loop {
-            transactions.check_open(&self.writer)?;
-            let obstacle = take_lock(&mut transactions.0.state.borrow_mut(), &self.writer, self.key, mode)?;
-            let Some(obstacle) = obstacle else { return Ok(()) };
-            transactions.wait_for(&self.writer, obstacle).await?;
+    /// Locks and reads the row, or breaks with the reply of a change that needs no lock.
+    async fn look_and_read<R>(
+        &mut self,
+        change: &mut impl FnMut(Option<&[u8]>, &mut Vec<Write>) -> crate::Result<R>,
+    ) -> Result<ControlFlow<R, Row>, Failure> {
+        let (transactions, mut writes) = (self.transactions, Vec::new());
+        if self.looks_first || self.writer.patience != Some(Duration::ZERO) && self.lock().is_contended().await? {
+            let view = self.view(if self.is_latest { Timestamp::MAX } else { self.snapshot });
+            let found = transactions.get_with(&view, self.key, |row| change(Some(row), &mut writes)).await?;
+            let reply = found.unwrap_or_else(|| change(None, &mut writes))?;
+            if writes.is_empty() {
+                transactions.unlock(&self.writer, self.key);
+                self.move_snapshot(self.snapshot)?;
+                return boxed(self.check_owned()).await.map(|()| ControlFlow::Break(reply));
+            }
         }
+        let mode = self.lock().mode_for(&writes);
+        Ok(ControlFlow::Continue(match self.try_read(mode)? {
+            Some(row) => row,
+            None => Row::Copy(boxed(self.read(mode)).await?),
+        }))
+    }
+
+    fn lock(&self) -> WriteLock<'_> {
+        WriteLock { transactions: self.transactions, writer: &self.writer, key: self.key }
     }
 
     fn view(&self, snapshot: Timestamp) -> ReadView {
@@ -89,9 +110,9 @@ impl RowChange<'_> {
     }
 
     /// Locks and reads the row, unless that needs a wait.
-    fn try_read(&mut self) -> Result<Option<Row>, Failure> {
+    fn try_read(&mut self, mode: LockMode) -> Result<Option<Row>, Failure> {
         let (transactions, key) = (self.transactions, self.key);
-        if !matches!(transactions.try_lock(&self.writer, key)?, Tried::Done(())) {
+        if self.lock().try_acquire(mode)?.is_some() {
             return Ok(None);
         }
         let (newest, value) = transactions.0.lsm.newest_value_cached(key)?;
@@ -113,17 +134,24 @@ impl RowChange<'_> {
     }
 
     /// The same with waits.
-    async fn read(&mut self) -> Result<Option<Vec<u8>>, Failure> {
-        let (transactions, keys) = (self.transactions, [self.key.to_vec()]);
+    async fn read(&mut self, mode: LockMode) -> Result<Option<Vec<u8>>, Failure> {
+        let transactions = self.transactions;
+        self.lock().acquire(mode).await?;
         let locked_at = transactions.lock(&self.writer, self.key, self.snapshot, self.may_move).await?;
         self.move_snapshot(locked_at)?;
         let value = transactions.get(&self.view(self.snapshot), self.key).await?;
+        self.check_owned().await.map(|()| value)
+    }
+
+    /// Fails unless this tablet owned the row that was read.
+    async fn check_owned(&self) -> Result<(), Failure> {
+        let (transactions, keys) = (self.transactions, [self.key.to_vec()]);
         transactions.check_read(&self.view(self.snapshot), &keys).await?;
         if self.is_latest {
             // The key may have moved to another tablet later than this one's clock, and have been written there.
             transactions.check_read(&self.view(Timestamp::MAX), &keys).await?;
         }
-        Ok(value)
+        Ok(())
     }
 }
 

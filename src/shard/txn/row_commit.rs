@@ -17,7 +17,7 @@ use super::{
     pending::{Pending, key_hash},
     row_change::is_committed,
     row_locks::key_share_marker,
-    write::{acquire, mode_of},
+    write_lock::{acquire, mode_of},
 };
 use crate::{
     base::{

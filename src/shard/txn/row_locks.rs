@@ -18,7 +18,8 @@ use super::{
     applying::Changes,
     pending::key_hash,
     state::State,
-    write::{Writer, mode_of, take_lock},
+    write::Writer,
+    write_lock::{WriteLock, mode_of},
 };
 use crate::{
     base::{
@@ -156,15 +157,7 @@ impl Transactions {
     /// A statement may change any number of rows, so only the first locks are recorded. The others hold until a rollback to a
     /// savepoint or a handover leaves them the mode of an update.
     pub(super) async fn lock_for_key_change(&self, writer: &Writer, key: Vec<u8>) -> Result<(), Failure> {
-        loop {
-            let obstacle = {
-                let mut state = self.0.state.borrow_mut();
-                writer.open(&mut state)?;
-                take_lock(&mut state, writer, &key, LockMode::of_write(true))?
-            };
-            let Some(obstacle) = obstacle else { break };
-            self.wait_for(writer, obstacle).await?;
-        }
+        WriteLock { transactions: self, writer, key: &key }.acquire(LockMode::of_write(true)).await?;
         let mut state = self.0.state.borrow_mut();
         let locked = &mut writer.open(&mut state)?.locked;
         if locked.bytes < LOCKED_BYTES_MAX / 8 {

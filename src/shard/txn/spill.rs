@@ -3,21 +3,53 @@
 //! Each statement's writes become versions of a timestamp of their own, which the tree takes for *open*: only the
 //! transaction itself sees them, and taking a statement back is to call its version aborted. The record in the log need not
 //! be durable: if the node stops, the transaction is gone anyway.
+//!
+//! An open version takes the place of its key's lock. All keys of one timestamp are held in the same mode, so a statement that has
+//! used both modes gets two timestamps, and the modes take no memory for each key.
 
 use super::{
     Failure, Transactions,
     applying::{Changes, Work},
+    buffer::Buffer,
     failure::{conflict, gone},
+    locks::Locks,
     pending::{Pending, key_hash, storages_of},
     record::Encoder,
     state::Counters,
-    write::{Obstacle, Tried},
+    write::{Obstacle, Tried, Writer},
 };
 use crate::{
-    base::{hash::HashSet, ids::TransactionId, time::Timestamp},
+    base::{hash::HashSet, ids::TransactionId, lock_mode::LockMode, time::Timestamp},
     catalog::control_rows::is_control_row,
-    storage::lsm::Resolution,
+    storage::lsm::{Newest, Resolution, View},
 };
+
+/// Writes that are spilled under one timestamp.
+struct SpilledWrites {
+    statement: u32,
+    changes: Changes,
+    /// They are locked in the mode of an update, and not in that of a delete.
+    preserves_keys: bool,
+}
+
+/// Groups a transaction's buffered writes by statement and lock mode. Index entries without a lock may be in either group.
+fn group_writes(buffer: Buffer, locks: &Locks, transaction: TransactionId) -> Vec<SpilledWrites> {
+    let modes = |key: &[u8]| locks.modes_of(key_hash(key), transaction);
+    let is_strongest = |key: &[u8]| modes(key).contains(LockMode::of_write(true));
+    let mut groups = Vec::new();
+    for (statement, mut changes) in buffer.into_statements() {
+        let preserves_keys = !changes.iter().any(|(key, _)| is_strongest(key));
+        if !preserves_keys {
+            let updates =
+                Vec::from_iter(changes.extract_if(.., |(key, _)| !is_strongest(key) && !modes(key).is_empty()));
+            if !updates.is_empty() {
+                groups.push(SpilledWrites { statement, changes: updates, preserves_keys: true });
+            }
+        }
+        groups.push(SpilledWrites { statement, changes, preserves_keys });
+    }
+    groups
+}
 
 impl Transactions {
     /// Whether a transaction's buffer is to be spilled, with so many bytes added.
@@ -47,7 +79,7 @@ impl Transactions {
         if self.is_paused() {
             return Ok(Tried::Done(()));
         }
-        let (statements, base) = {
+        let (groups, base) = {
             let mut state = self.0.state.borrow_mut();
             let state = &mut *state;
             let open = state.open.get_mut(&transaction).ok_or_else(gone)?;
@@ -66,19 +98,20 @@ impl Transactions {
             let buffer = std::mem::take(&mut open.buffer);
             state.buffered_bytes -= buffer.bytes();
             open.spilled_storages = storages_of(buffer.keys(), &open.spilled_storages);
+            let groups = group_writes(buffer, &state.locks, transaction);
             // From here on the open versions in the tree keep others off.
             let locked: HashSet<u64> = open.locked.keys().map(key_hash).collect();
             let claims = open.claims.extract_if(.., |claim| !locked.contains(claim)).collect();
             state.release(claims, transaction);
-            let statements = buffer.into_statements();
-            let base = self.0.sequencer.draw_many(statements.len() as u64, self.0.env.wall_micros());
-            (statements, base)
+            let base = self.0.sequencer.draw_many(groups.len() as u64, self.0.env.wall_micros());
+            (groups, base)
         };
         Counters::count(&self.0.statistics.spills);
-        let mut versions = Vec::with_capacity(statements.len());
-        for (number, (statement, changes)) in statements.into_iter().enumerate() {
+        let (mut versions, mut key_preserving) = (Vec::with_capacity(groups.len()), Vec::new());
+        for (number, SpilledWrites { statement, changes, preserves_keys }) in groups.into_iter().enumerate() {
             let at = Timestamp(base.0 + number as u64 * Timestamp::STEP);
             versions.push((statement, at));
+            key_preserving.extend(preserves_keys.then_some(at));
             if let Err(failure) = self.apply_provisional(transaction, at, &changes) {
                 // What was in the buffer is lost (the disk is full), and so is the transaction.
                 versions.iter().for_each(|(_, version)| self.resolve(&[*version], Resolution::Aborted));
@@ -89,9 +122,35 @@ impl Transactions {
         if let Some(open) = self.0.state.borrow_mut().open.get_mut(&transaction) {
             open.spilled.extend_from_slice(&versions);
             open.own = open.spilled.iter().map(|(_, version)| *version).collect();
+            open.key_preserving.extend(key_preserving);
             open.spills += 1;
         }
         Ok(Tried::Done(()))
+    }
+
+    /// The newest version that matters to the holder of a key's KEY SHARE lock. As with buffered writes, another transaction's open
+    /// version matters only if that transaction has deleted a committed row or changed its keys.
+    pub(super) async fn newest_for_key_share(&self, writer: &Writer, key: &[u8]) -> Result<Newest, Failure> {
+        let (newest, lsm) = (self.newest(key).await?, &self.0.lsm);
+        let Newest::Version { at, live } = newest else { return Ok(newest) };
+        if self.0.retained.retention.provisional.borrow().get(at) != Some(Resolution::Open) {
+            return Ok(newest);
+        }
+        let (snapshot, with_key_changes) = {
+            let mut state = self.0.state.borrow_mut();
+            let snapshot = writer.open(&mut state)?.snapshot;
+            let owner = state.owner(at).filter(|owner| *owner != writer.transaction);
+            let Some(owner) = owner.and_then(|owner| state.open.get(&owner)) else { return Ok(newest) };
+            // The newest version may be an update on top of an earlier key change.
+            let own = owner.own.iter().copied().filter(|it| owner.key_preserving.binary_search(it).is_err()).collect();
+            (snapshot, View { snapshot: Timestamp::MAX, own })
+        };
+        let Some(committed) = lsm.get(&View::at(Timestamp::MAX), key).await?.map(|row| row.timestamp()) else {
+            let is_deleted_since = lsm.get(&View::at(snapshot), key).await?.is_some();
+            return Ok(if is_deleted_since { newest } else { Newest::Absent });
+        };
+        let keeps_key = live && lsm.get(&with_key_changes, key).await?.is_some_and(|row| row.timestamp() == committed);
+        Ok(if keeps_key { Newest::Version { at: committed, live } } else { newest })
     }
 
     fn apply_provisional(&self, transaction: TransactionId, at: Timestamp, changes: &Changes) -> Result<(), Failure> {

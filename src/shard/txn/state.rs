@@ -51,6 +51,8 @@ pub struct Open {
     pub spilled: Vec<(u32, Timestamp)>,
     /// The versions in `spilled`, ascending, as readers take them.
     pub own: Rc<[Timestamp]>,
+    /// Those of them that hold their keys only in the mode of an update, and so admit KEY SHARE. Ascending.
+    pub key_preserving: Vec<Timestamp>,
     /// What was loaded in bulk: not installed, being installed, and installed but not known to be saved.
     pub load: Load,
     pub installing: Option<Installing>,
@@ -256,6 +258,7 @@ impl Open {
             locked: RowLocks::default(),
             spilled: Vec::new(),
             own: no_versions.clone(),
+            key_preserving: Vec::new(),
             load: Load::default(),
             installing: None,
             installed: Vec::new(),

@@ -3,7 +3,7 @@
 //! A write is checked once, when it is made; from then on the transaction holds the key's lock, and whoever commits the key without taking locks
 //! dooms it. So commit reads nothing. A write of a key whose newest version is later than the transaction's snapshot is refused as *stale*: the lock
 //! is kept, so that the statement may be run again at a later snapshot and then meets nobody else. A row's lock and check also cover its own index
-//! entries (`entries.rs`). Start with [`Transactions::write`]; `obstacle.rs` waits for locks.
+//! entries (`entries.rs`). Start with [`Transactions::write`]; `write_lock.rs` takes the locks.
 
 use super::{
     Failure, TableUse, TableUses, Transactions,
@@ -13,18 +13,17 @@ use super::{
     failure::{conflict, gone, stale, taken_over},
     gate::Gate,
     journal::leads_no_more,
-    locks::{Acquired, Wait},
-    pending::{Pending, key_hash},
+    locks::Wait,
     record::{Decision, Encoder},
-    row_locks::key_share_marker,
     state::{Counters, Open, State},
+    write_lock::{WriteLock, acquire, is_row, lock_moved_rows, mode_of, take_lock},
 };
 use crate::{
     base::{
         boxed::boxed,
         ids::{IndexId, TransactionId},
         limits::{KEY_BYTES_MAX, TOKEN_KEY_BYTES_MAX},
-        lock_mode::{LockMode, LockModes},
+        lock_mode::LockMode,
         pack::Pack,
         time::Timestamp,
         write::{Write, WriteKind, check_key_bytes, check_row_bytes},
@@ -157,6 +156,9 @@ impl Transactions {
         }
         self.admit(writer, tables).await?;
         self.0.lsm.throttle().await;
+        if writes.len() > 1 && !is_row(&writes[0]) {
+            boxed(lock_moved_rows(self, writer, &writes)).await?;
+        }
         self.write_admitted(writer, writes, Newest::Unknown).await
     }
 
@@ -260,23 +262,23 @@ impl Transactions {
         if self.is_ignored(&write) {
             return Ok(());
         }
+        let mut may_be_duplicate = matches!(write.kind, WriteKind::Insert(_));
         loop {
-            match self.try_write(writer, &mut write, Newest::Unknown)? {
-                Tried::Done(()) => return Ok(()),
-                Tried::Wait(obstacle) => self.wait_for(writer, obstacle).await?,
-                Tried::Read => {
-                    let newest = self.newest(&write.key).await?;
-                    if let Some(gate) = self.deleting(&write.key) {
-                        self.wait(Obstacle::Commit(gate)).await?;
-                        continue;
-                    }
-                    // We hold the lock; whoever committed the key without one while we read has doomed us. So the answer
-                    // still holds.
-                    match self.check_and_buffer(writer, &mut write, newest, false)? {
-                        Tried::Wait(obstacle) => self.wait_for(writer, obstacle).await?,
-                        Tried::Done(()) | Tried::Read => return Ok(()),
-                    }
-                }
+            let mut tried = self.try_write(writer, &mut write, Newest::Unknown)?;
+            if matches!(tried, Tried::Read) {
+                let newest = self.newest(&write.key).await?;
+                tried = match self.deleting(&write.key) {
+                    Some(gate) => Tried::Wait(Obstacle::Commit(gate)),
+                    // The writer holds the lock, and a commit without one during the read has doomed it. So `newest` still holds.
+                    None => self.check_and_buffer(writer, &mut write, newest, false)?,
+                };
+            }
+            let Tried::Wait(obstacle) = tried else { return Ok(()) };
+            let lock = WriteLock { transactions: self, writer, key: &write.key };
+            if matches!(obstacle, Obstacle::Lock(..)) && mem::take(&mut may_be_duplicate) {
+                boxed(lock.check_duplicate()).await?;
+            } else {
+                lock.wait_for(obstacle).await?;
             }
         }
     }
@@ -426,6 +428,7 @@ impl Transactions {
             };
             open.spilled.retain(undone);
             open.own = open.spilled.iter().map(|(_, version)| *version).collect();
+            open.key_preserving.retain(|version| open.own.binary_search(version).is_ok());
             open.spills += 1;
         }
         let over = |(_, wait): &(u64, Rc<Wait>)| wait.statement <= *statements.end();
@@ -441,17 +444,6 @@ impl Transactions {
         }
         state.note_grants();
         self.settle_waits();
-    }
-
-    /// Releases the lock that [`Transactions::lock`] took ahead of a write that did not follow, unless an earlier statement
-    /// has written or locked the key.
-    pub fn unlock(&self, writer: &Writer, key: &[u8]) {
-        let mut state = self.0.state.borrow_mut();
-        let Ok(open) = writer.open(&mut state) else { return };
-        if open.buffer.newest(key) == Own::Nothing {
-            let kept = open.locked.modes_of(key);
-            reduce_lock(&mut state, writer.transaction, key_hash(key), kept);
-        }
     }
 
     /// Ends a transaction that may have writes here, now or on their way by way of another core: those come too late.
@@ -530,64 +522,6 @@ impl Transactions {
         self.check_reserve(writes.clone())?;
         if memory.has_resident() { Ok(memory.admit_writes(writes)?) } else { Ok(()) }
     }
-}
-
-/// The mode in which a write locks its key.
-pub(super) fn mode_of(write: &Write) -> LockMode {
-    LockMode::of_write(write.value().is_none())
-}
-
-/// Takes a key's lock in a mode, or gives what to wait for.
-pub(super) fn acquire(
-    state: &mut State,
-    writer: &Writer,
-    key: &[u8],
-    mode: LockMode,
-) -> Result<Option<Obstacle>, Failure> {
-    let hash = key_hash(key);
-    let acquired = state.locks.acquire(hash, writer.transaction, mode);
-    let open = writer.open(state)?;
-    open.log_for_undo(writer.statement, key);
-    match acquired {
-        Acquired::Busy => return Ok(Some(Obstacle::Lock(hash, mode))),
-        Acquired::Taken => open.claims.push(hash),
-        Acquired::Held => {}
-    }
-    state.note_grants();
-    Ok(None)
-}
-
-/// The same, and then gives the commit of an earlier holder that is still under way.
-pub(super) fn take_lock(
-    state: &mut State,
-    writer: &Writer,
-    key: &[u8],
-    mode: LockMode,
-) -> Result<Option<Obstacle>, Failure> {
-    if let Some(obstacle) = acquire(state, writer, key, mode)? {
-        return Ok(Some(obstacle));
-    }
-    let others = |pending: &Pending| pending.transaction != Some(writer.transaction);
-    let mut pending = state.pending.on_key(key, others);
-    if pending.is_none() && mode == LockMode::AccessExclusive && !state.pending.is_empty() {
-        pending = state.pending.on_key(&key_share_marker(key), others);
-    }
-    Ok(pending.map(|pending| Obstacle::Commit(pending.gate())))
-}
-
-/// Leaves an open transaction these modes of a lock, if it holds that.
-pub(super) fn reduce_lock(state: &mut State, transaction: TransactionId, hash: u64, kept: LockModes) {
-    // Under a table lock most keys are not locked at all, and each would search all claims.
-    if state.locks.modes_of(hash, transaction) == kept {
-        return;
-    }
-    let Some(open) = state.open.get_mut(&transaction) else { return };
-    let Some(claim) = open.claims.iter().rposition(|claim| *claim == hash) else { return };
-    if kept.is_empty() {
-        open.claims.swap_remove(claim);
-    }
-    state.locks.reduce(hash, transaction, kept);
-    state.note_grants();
 }
 
 /// The error for a transaction that came second on a key.

@@ -60,6 +60,8 @@ mod local_tests;
 #[cfg(test)]
 mod lock_tests;
 #[cfg(test)]
+mod lock_wait_tests;
+#[cfg(test)]
 mod lost_state_tests;
 mod machines;
 mod members;

@@ -597,6 +597,8 @@ pub struct SpilledVersion {
     pub statement: u32,
     #[prost(uint64, tag = "2")]
     pub version: u64,
+    #[prost(bool, tag = "3")]
+    pub preserves_keys: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WrittenTable {

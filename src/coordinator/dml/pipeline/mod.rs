@@ -40,6 +40,7 @@ pub mod validate;
 
 pub use events::finish;
 pub use foreign_keys::Reference;
+pub use row_locks::mode_of;
 
 use crate::{
     base::ids::TableId,

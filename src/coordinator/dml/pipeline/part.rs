@@ -22,6 +22,7 @@ use crate::{
         execution::{
             Execution,
             kept::{Kept, Projection},
+            write::hold_table,
         },
     },
     error::{Error, Result},
@@ -62,6 +63,7 @@ pub struct Part {
     stages: Vec<Stage>,
     upsert: Option<Upsert>,
     reader: RowReader,
+    has_had_input: bool,
     /// The rows that it has changed.
     pub count: u64,
 }
@@ -99,7 +101,7 @@ impl Part {
             && !change.rules.is_view
             && may_repeat_rows(plan.input, change.rules.live.len());
         let reader = RowReader { seen: may_repeat.then(|| key_map(execution)) };
-        Ok(Part { query, computed: 0, ahead, done: 0, stages, upsert, reader, count: 0 })
+        Ok(Part { query, computed: 0, ahead, done: 0, stages, upsert, reader, has_had_input: false, count: 0 })
     }
 
     /// Changes the next rows, with `singly` at most one. Returns false after the last.
@@ -112,11 +114,9 @@ impl Part {
     ) -> Result<bool> {
         let change = plan.change;
         let Some(batch) = self.next_input(execution, (run, plan), singly).await? else {
-            if run.has_prelude() {
-                queue_statement_triggers(&mut *run.pipeline()?, change)?;
-            }
-            return Ok(false);
+            return self.end(execution, run, change).await.map(|()| false);
         };
+        self.has_had_input |= batch.rows > 0;
         // DO UPDATE is evaluated while this part has the pipeline, so what it reads must be complete.
         run.provide(execution, &plan.needs.conflict).await?;
         if let Some(seen) = &mut self.reader.seen {
@@ -172,6 +172,19 @@ impl Part {
             }
         }
         Ok(true)
+    }
+
+    async fn end(&self, execution: &mut Execution<'_>, run: &Run, change: &Change) -> Result<()> {
+        if !self.has_had_input && !change.rules.is_view && !change.rules.table.is_multi() {
+            let mut pipeline = run.pipeline()?;
+            boxed(pipeline.output.flush(execution)).await?;
+            boxed(hold_table(execution, &change.rules.table)).await?;
+            pipeline.output.renumber(execution);
+        }
+        if run.has_prelude() {
+            queue_statement_triggers(&mut *run.pipeline()?, change)?;
+        }
+        Ok(())
     }
 
     async fn next_input(

@@ -12,7 +12,7 @@ use super::{
     commit::{
         decide, dismiss_bystanders, log_undelivered, outcome_unknown, prepare, prepare_some, resolve_in_background,
     },
-    table_lock::{CATALOG, check_still_held, unlock},
+    table_lock::{check_still_held, unlock},
 };
 use crate::{
     base::{
@@ -68,23 +68,23 @@ async fn commit_locked(transaction: &mut Transaction, change: CatalogChange) -> 
     let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
     match prepared {
         Ok(at) => {
-            let involved = &transaction.lock_tablets | &transaction.participants;
+            let involved = transaction.table_locks.tablets() | &transaction.participants;
             let catalog = Arc::new(catalog);
             let installed = kv.control().install_catalog(&catalog, &involved).await;
             decide(kv, id, &participants, Decision::Commit(at), true).await;
             match installed {
-                Ok(()) => unlock(kv, id, &transaction.lock_tablets, None).await,
-                Err(_) => install_and_unlock(kv, id, &catalog, &transaction.lock_tablets).await,
+                Ok(()) => unlock(kv, id, transaction.table_locks.tablets(), None).await,
+                Err(_) => install_and_unlock(kv, id, &catalog, transaction.table_locks.tablets()).await,
             }
             installed.map_err(|error| outcome_unknown(error.with_effect(Effect::Unknown)))
         }
         Err(error) => {
             if error.effect() == Effect::NotDone {
                 decide(kv, id, &participants, Decision::Abort, true).await;
-                unlock(kv, id, &transaction.lock_tablets, None).await;
+                unlock(kv, id, transaction.table_locks.tablets(), None).await;
             } else {
                 resolve_in_background(kv, id, participants);
-                let (kv, involved) = (kv.clone(), &transaction.lock_tablets | &transaction.participants);
+                let (kv, involved) = (kv.clone(), transaction.table_locks.tablets() | &transaction.participants);
                 let env = kv.router().env().clone();
                 let resolving = async move { resolve(&kv, id, catalog.version(), &involved).await };
                 env.spawn(TaskClass::Background, resolving).detach();
@@ -210,8 +210,7 @@ async fn decided_catalog(kv: &Kv, id: TransactionId) -> Result<Arc<Catalog>> {
 pub(super) async fn undo(transaction: &mut Transaction) {
     discard_change(transaction).await;
     if !transaction.table_locks.is_empty() {
-        unlock(&transaction.kv, transaction.id, &transaction.lock_tablets, None).await;
-        transaction.table_locks.clear();
+        transaction.table_locks.release(&transaction.kv, transaction.id, None).await;
     }
 }
 
@@ -226,13 +225,12 @@ pub(super) async fn undo_to_savepoint(transaction: &mut Transaction) {
     let change = copy.get_mut();
     let undone = change.current.clone();
     change.return_to(saved);
-    let since = transaction.table_locks.iter().filter(|(table, by)| **by >= savepoint.statement && **table != CATALOG);
-    for table in since.map(|(table, _)| *table).collect::<Vec<_>>() {
+    for table in transaction.table_locks.since(savepoint.statement) {
         // A table that the transaction created has no lock on the tablets.
         if change.base.table(table).is_some() || undone.table(table).is_none() {
-            unlock(&transaction.kv, transaction.id, &transaction.lock_tablets, Some(table)).await;
+            unlock(&transaction.kv, transaction.id, transaction.table_locks.tablets(), Some(table)).await;
         }
-        transaction.table_locks.remove(&table);
+        transaction.table_locks.remove(table);
     }
 }
 

@@ -123,7 +123,7 @@ impl CatalogLocks<'_> {
         }
         // A table that the statement locked on its way may have been changed during that wait.
         let newest = self.0.kv.router().catalog();
-        if newest.tables_changed_since(&change.base).iter().any(|table| self.0.table_locks.contains_key(table)) {
+        if newest.tables_changed_since(&change.base).iter().any(|table| self.0.table_locks.contains(*table)) {
             return Ok(false);
         }
         let mut next = CatalogChange::clone(&change);
@@ -187,7 +187,7 @@ impl CatalogLocks<'_> {
     async fn release_commit_lock(&mut self) {
         let system = [system_tablet(&self.0.kv.router().catalog())].into();
         table_lock::unlock(&self.0.kv, self.0.id, &system, Some(CATALOG)).await;
-        self.0.table_locks.remove(&CATALOG);
+        self.0.table_locks.remove(CATALOG);
     }
 
     /// Releases the layout lock and the slot.

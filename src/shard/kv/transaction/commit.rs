@@ -69,7 +69,7 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp
     };
     // Those of LOCK TABLE, or of a schema change that did not come about.
     if !transaction.table_locks.is_empty() {
-        boxed(unlock(kv, id, &transaction.lock_tablets, None)).await;
+        boxed(unlock(kv, id, transaction.table_locks.tablets(), None)).await;
     }
     committed.inspect(|at| kv.router().note_commit(*at))
 }
@@ -85,7 +85,7 @@ async fn check_or_abort(transaction: &Transaction, validates: bool) -> Result<()
     }
     if checked.is_err() {
         decide(kv, transaction.id, &transaction.known_at(), Decision::Abort, true).await;
-        unlock(kv, transaction.id, &transaction.lock_tablets, None).await;
+        unlock(kv, transaction.id, transaction.table_locks.tablets(), None).await;
     }
     checked
 }

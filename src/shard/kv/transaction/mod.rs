@@ -55,7 +55,7 @@ use self::{catalog_copy::CatalogCopy, table_lock::TableLocks};
 use super::{Kv, Registration};
 use crate::{
     base::{
-        boxed::boxed,
+        boxed::{Boxed, boxed},
         features::Feature,
         ids::{TableId, TabletId, TransactionId},
         join::join_all,
@@ -70,15 +70,8 @@ use crate::{
     rpc::calls,
     txn::{Decision, Snapshot, TableUse, TableUses, stale_snapshot},
 };
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    mem::take,
-    ops::RangeInclusive,
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
-};
+use futures_lite::future;
+use std::{cell::RefCell, collections::BTreeSet, mem::take, ops::RangeInclusive, rc::Rc, sync::Arc, time::Duration};
 
 /// An isolation level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,16 +108,6 @@ pub struct Transaction {
     /// Holds the layout lock and the id slot of that change (`catalog_locks.rs`).
     layout_holder: Option<Box<Transaction>>,
     table_locks: TableLocks,
-    /// The tablets that were asked for any of them.
-    lock_tablets: BTreeSet<TabletId>,
-    /// Those of `table_locks` that other transactions may hold too.
-    shared_tables: BTreeSet<TableId>,
-    /// Those whose rows other transactions may lock with KEY SHARE.
-    sparing_tables: BTreeSet<TableId>,
-    /// Those that were asked for again while they were held, so that earlier statements may have relied on them.
-    relocked_tables: BTreeSet<TableId>,
-    /// The tables of [`Transaction::use_table`], each with the statement that holds it.
-    used_tables: BTreeMap<TableId, u32>,
     /// The version of the catalog under which the participants last had all its writes (`moves.rs`).
     placed_under: u64,
     level: Level,
@@ -175,11 +158,6 @@ impl Transaction {
             catalog_change: None,
             layout_holder: None,
             table_locks: TableLocks::default(),
-            lock_tablets: BTreeSet::new(),
-            shared_tables: BTreeSet::new(),
-            sparing_tables: BTreeSet::new(),
-            relocked_tables: BTreeSet::new(),
-            used_tables: BTreeMap::new(),
             placed_under: kv.router().catalog_version(),
             level: Level::Snapshot,
             catalog_statement: 0,
@@ -280,13 +258,39 @@ impl Transaction {
         self.abort().await;
     }
 
+    /// The same, but once `interrupt` resolves the rest is done in the background. A tablet may have no leader for long.
+    pub async fn rollback_until(mut self, interrupt: Boxed<'_, ()>) {
+        let _registration = self.registration.take();
+        self.abort_until(interrupt).await;
+    }
+
     async fn abort(&mut self) {
-        let tablets = self.known_at();
         *self.deferred.get_mut() = None;
+        commit::decide(&self.kv, self.id, &self.known_at(), Decision::Abort, true).await;
         self.participants.clear();
         self.contacted.clear();
-        commit::decide(&self.kv, self.id, &tablets, Decision::Abort, true).await;
         catalog_change::undo(self).await;
+    }
+
+    async fn abort_until(&mut self, interrupt: Boxed<'_, ()>) {
+        // Undoing a change of the catalog commits its counters, which must not stop half-way.
+        let is_interruptible = self.catalog_change.is_none() && self.layout_holder.is_none();
+        let interrupt = if is_interruptible { interrupt } else { boxed(future::pending()) };
+        if until(boxed(self.abort()), interrupt).await.is_none() {
+            self.abort_in_background(None);
+        }
+    }
+
+    fn abort_in_background(&mut self, registration: Option<Registration>) {
+        let mut rest = Transaction::empty(&self.kv, self.id, None);
+        (rest.participants, rest.contacted) = (take(&mut self.participants), take(&mut self.contacted));
+        (rest.table_locks, rest.catalog_change) = (take(&mut self.table_locks), self.catalog_change.take());
+        rest.layout_holder = self.layout_holder.take();
+        let aborting = async move {
+            rest.abort().await;
+            drop(registration);
+        };
+        self.kv.router().env().spawn(TaskClass::Query, aborting).detach();
     }
 
     /// Sets a savepoint and returns its position among those that are set.
@@ -312,7 +316,7 @@ impl Transaction {
         let savepoint = self.savepoints.get(position).ok_or_else(|| Error::internal("there is no such savepoint"))?;
         let statements = savepoint.statement..=self.statement;
         self.savepoints.truncate(position + 1);
-        self.used_tables.retain(|_, statement| !statements.contains(statement));
+        self.table_locks.forget_uses(&statements);
         self.reads.note_rollback(*statements.start());
         self.undo_statements(statements, false).await?;
         catalog_change::undo_to_savepoint(self).await;
@@ -326,7 +330,9 @@ impl Transaction {
         self.undo_statements(first..=self.statement, true).await?;
         if let Some(CatalogChange { base, current, .. }) = self.catalog_change().as_deref() {
             let is_created = |table: TableId| base.table(table).is_none() && current.table(table).is_some();
-            self.table_locks.retain(|table, by| *by < first || !is_created(*table));
+            for table in self.table_locks.since(first).into_iter().filter(|table| is_created(*table)) {
+                self.table_locks.remove(table);
+            }
         }
         self.savepoints.push(Savepoint { statement: self.statement + 1, catalog_change: before });
         catalog_change::undo_to_savepoint(self).await;
@@ -337,11 +343,16 @@ impl Transaction {
 
     /// After a failed statement: releases what was written and locked since the last savepoint, or since the beginning, so that
     /// other transactions need not wait for the client. The caller must roll back before it goes on, wholly or to a savepoint.
-    pub async fn release_after_failure(&mut self) {
-        let Some(savepoint) = self.savepoints.last() else { return self.abort().await };
-        match self.undo_statements(savepoint.statement..=self.statement, false).await {
-            Ok(()) => catalog_change::undo_to_savepoint(self).await,
-            Err(error) => tracing::warn!(%error, "writes of a failed statement stay until their transaction ends"),
+    /// It waits for the tablets only until `interrupt` resolves.
+    pub async fn release_after_failure(&mut self, interrupt: Boxed<'_, ()>) {
+        let Some(savepoint) = self.savepoints.last() else { return self.abort_until(interrupt).await };
+        let undone = until(boxed(self.undo_statements(savepoint.statement..=self.statement, false)), interrupt).await;
+        match undone {
+            Some(Ok(())) => catalog_change::undo_to_savepoint(self).await,
+            Some(Err(error)) => {
+                tracing::warn!(%error, "writes of a failed statement stay until their transaction ends")
+            }
+            None => {}
         }
     }
 
@@ -397,25 +408,25 @@ impl Transaction {
 
     /// Whether it keeps all other transactions from writing to a table. No other can name a temporary one.
     pub fn has_locked_table(&self, table: TableId) -> bool {
-        table.is_temporary() || self.table_locks.contains_key(&table) && !self.shared_tables.contains(&table)
+        table.is_temporary() || self.table_locks.is_exclusive(table)
     }
 
     /// Whether it has locked a table with [`Fencing::spares_key_share`].
     pub fn spares_key_share(&self, table: TableId) -> bool {
-        self.sparing_tables.contains(&table) && self.table_locks.contains_key(&table)
+        self.table_locks.spares_key_share(table)
     }
 
     /// Records a table that the running statement has created. Nobody else can see it, so it counts as locked.
     pub fn note_new_table(&mut self, table: TableId) {
         if !table.is_temporary() {
-            self.table_locks.insert(table, self.statement);
+            self.table_locks.add_created(table, self.statement);
         }
     }
 
     /// Makes the next [`Transaction::lock_table`] of these tables ask every tablet again, because new tablets lack the locks.
     /// A lock of an earlier statement is not taken anew, which would hide that it has lapsed: the commit fails instead.
     pub fn invalidate_table_locks(&mut self, tables: &[TableId]) {
-        self.table_locks.retain(|table, _| !tables.contains(table) || self.relocked_tables.contains(table));
+        self.table_locks.invalidate(tables);
     }
 
     /// What tablets must check before they take writes to a table: its version, unless this transaction has locked it.
@@ -427,7 +438,7 @@ impl Transaction {
     /// transaction's lock of one of them has ended since the snapshot.
     pub fn reading_tables(&self, uses: Vec<TableUse>) -> TableUses {
         let follows_locks = self.level == Level::ReadCommitted
-            && uses.iter().any(|used| !self.used_tables.contains_key(&used.table))
+            && uses.iter().any(|used| !self.table_locks.is_used(used.table))
             && self.kv.router().is_enabled(Feature::IntegrityChecks);
         TableUses { uses, follows_locks, planned_with: self.planned_with }
     }
@@ -468,28 +479,28 @@ impl Transaction {
 impl Drop for Transaction {
     fn drop(&mut self) {
         let Some(registration) = self.registration.take() else { return };
-        if self.participants.is_empty()
+        let holds_nothing = self.participants.is_empty()
             && self.contacted.is_empty()
             && self.table_locks.is_empty()
-            && self.layout_holder.is_none()
-        {
-            return;
+            && self.layout_holder.is_none();
+        if !holds_nothing {
+            self.abort_in_background(Some(registration));
         }
-        let mut rest = Transaction::empty(&self.kv, self.id, None);
-        (rest.participants, rest.contacted) = (take(&mut self.participants), take(&mut self.contacted));
-        (rest.lock_tablets, rest.layout_holder) = (take(&mut self.lock_tablets), self.layout_holder.take());
-        (rest.table_locks, rest.catalog_change) = (take(&mut self.table_locks), self.catalog_change.take());
-        let aborting = async move {
-            rest.abort().await;
-            drop(registration);
-        };
-        self.kv.router().env().spawn(TaskClass::Query, aborting).detach();
     }
 }
 
 /// The tablet that owns a key. There is none if its table or index was dropped after the statement was planned.
 fn route(catalog: &Catalog, key: &[u8]) -> Result<TabletId> {
     catalog.tablet_of_key(key).ok_or_else(|| stale_snapshot().with_stale_catalog())
+}
+
+/// The result of `work`, unless `interrupt` resolves first.
+async fn until<T>(work: Boxed<'_, T>, interrupt: Boxed<'_, ()>) -> Option<T> {
+    let interrupted = async {
+        interrupt.await;
+        None
+    };
+    future::or(async { Some(work.await) }, interrupted).await
 }
 
 /// Awaits all calls at the same time; fails with the first error, after all have answered.

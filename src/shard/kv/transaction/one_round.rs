@@ -6,22 +6,44 @@
 
 use super::{
     by_core::raft_leader,
-    commit::{combine, finish_in_background, outcome_unknown},
+    commit::{combine, finish_in_background, resolve_in_background},
 };
 use crate::{
-    base::{features::Feature, ids::TabletId, join::join_all, time::Timestamp, write::Write},
+    base::{
+        features::Feature,
+        ids::{TabletId, TransactionId},
+        join::join_all,
+        time::Timestamp,
+        write::Write,
+    },
     error::{Effect, Result},
     kv::Kv,
-    rpc::calls,
+    rpc::{Interrupt, calls},
     txn::TableUses,
 };
 
-/// The commit timestamp; `None` if nothing has happened. The future must be run to its end.
+/// Resolves an attempt whose caller has stopped waiting for the prepares, unless its participants were taken out.
+struct ResolveOnDrop<'a> {
+    kv: &'a Kv,
+    transaction: TransactionId,
+    participants: Vec<TabletId>,
+}
+
+impl Drop for ResolveOnDrop<'_> {
+    fn drop(&mut self) {
+        if !self.participants.is_empty() {
+            resolve_in_background(self.kv, self.transaction, std::mem::take(&mut self.participants));
+        }
+    }
+}
+
+/// The commit timestamp; `None` if nothing has happened.
 pub(super) async fn commit(
     kv: &Kv,
     snapshot: Timestamp,
     writes: Vec<(TabletId, &[Write])>,
     tables: &TableUses,
+    interrupt: Interrupt<'_>,
 ) -> Result<Option<Timestamp>> {
     let router = kv.router();
     // While one participant is looked for, the keys on the others would be pending, and their readers would wait.
@@ -31,16 +53,18 @@ pub(super) async fn commit(
     }
     let registration = kv.begin_transaction();
     let transaction = registration.id();
-    let participants: Vec<TabletId> = writes.iter().map(|(tablet, _)| *tablet).collect();
+    let mut attempt =
+        ResolveOnDrop { kv, transaction, participants: writes.iter().map(|(tablet, _)| *tablet).collect() };
     let calls = writes.into_iter().map(|(tablet, writes)| {
-        let (writes, tables, participants) = (writes.to_vec(), tables.clone(), participants.clone());
-        Box::pin(router.call(tablet, calls::PrepareWrites { transaction, snapshot, writes, tables, participants }))
+        let (writes, tables, participants) = (writes.to_vec(), tables.clone(), attempt.participants.clone());
+        let call = calls::PrepareWrites { transaction, snapshot, writes, tables, participants };
+        Box::pin(router.call_until(tablet, call, interrupt))
     });
     let prepared = combine(join_all(calls.collect()).await);
-    finish_in_background(kv, transaction, participants, &prepared);
+    finish_in_background(kv, transaction, std::mem::take(&mut attempt.participants), &prepared);
     match prepared {
         // After a search that has found no leader, a second one would only double the wait.
         Err(error) if error.effect() == Effect::NotDone && !error.has_lost_leader() => Ok(None),
-        prepared => prepared.map(Some).map_err(outcome_unknown),
+        prepared => prepared.map(Some),
     }
 }

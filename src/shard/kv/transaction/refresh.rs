@@ -55,6 +55,7 @@ pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_e
         return Ok(true);
     }
     let statements = mark.statement + 1..=transaction.statement;
+    transaction.table_locks.forget_uses(&statements);
     transaction.earlier_attempts = Some(statements.clone()).filter(|attempts| !attempts.is_empty());
     boxed(catch_up_with_writes(transaction, without_epoch)).await?;
     transaction.undo_statements(statements, true).await?;
@@ -74,6 +75,7 @@ pub(super) async fn restart(transaction: &mut Transaction, mark: Mark) -> Result
     }
     transaction.reads.go_back(mark);
     let statements = mark.statement + 1..=transaction.statement;
+    transaction.table_locks.forget_uses(&statements);
     transaction.earlier_attempts = Some(statements.clone()).filter(|attempts| !attempts.is_empty());
     transaction.undo_statements(statements, true).await.map(|()| true)
 }

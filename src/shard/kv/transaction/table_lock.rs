@@ -14,6 +14,7 @@ use crate::{
         boxed::boxed,
         features::Feature,
         ids::{TableId, TabletId, TransactionId},
+        sqlstate::SqlState,
     },
     catalog::Catalog,
     error::{Effect, Error, Result},
@@ -22,14 +23,102 @@ use crate::{
 use futures_lite::future;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
     time::Duration,
 };
 
 /// The lock that serialises changes of the catalog: no table has this id.
 pub(super) const CATALOG: TableId = TableId(0);
 
-/// The tables that a transaction has locked or created, each with the statement that did so.
-pub(super) type TableLocks = BTreeMap<TableId, u32>;
+/// How long a cancelled statement waits for the release of a lock that it has not got. Its rollback does the rest.
+const CANCELLED_RELEASE_MAX: Duration = Duration::from_millis(200);
+
+/// The tables that a transaction has locked or created, and those that it holds as a writer without having written.
+#[derive(Default)]
+pub(super) struct TableLocks {
+    locks: BTreeMap<TableId, TableLock>,
+    /// The tablets that were asked for any of the locks.
+    tablets: BTreeSet<TabletId>,
+    /// The tables of [`Transaction::use_table`], each with the statement that holds it.
+    uses: BTreeMap<TableId, u32>,
+}
+
+#[derive(Default)]
+struct TableLock {
+    /// The first statement that asked for it.
+    statement: u32,
+    /// It is granted, and no other transaction can hold it too.
+    is_exclusive: bool,
+    /// Other transactions may lock the rows with KEY SHARE.
+    spares_key_share: bool,
+    /// It was asked for again while it was held, so earlier statements may have relied on it.
+    is_relocked: bool,
+}
+
+impl TableLocks {
+    /// Whether no table is locked. Uses do not count.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.locks.is_empty()
+    }
+
+    pub fn contains(&self, table: TableId) -> bool {
+        self.locks.contains_key(&table)
+    }
+
+    pub fn is_exclusive(&self, table: TableId) -> bool {
+        self.locks.get(&table).is_some_and(|lock| lock.is_exclusive)
+    }
+
+    pub fn spares_key_share(&self, table: TableId) -> bool {
+        self.locks.get(&table).is_some_and(|lock| lock.spares_key_share)
+    }
+
+    /// The tablets that may have any of the locks.
+    pub fn tablets(&self) -> &BTreeSet<TabletId> {
+        &self.tablets
+    }
+
+    /// The tables that statements from `first` on have locked, without the catalog.
+    pub fn since(&self, first: u32) -> Vec<TableId> {
+        let since = self.locks.iter().filter(|(table, lock)| lock.statement >= first && **table != CATALOG);
+        since.map(|(table, _)| *table).collect()
+    }
+
+    /// See [`Transaction::note_new_table`].
+    pub fn add_created(&mut self, table: TableId, statement: u32) {
+        self.locks.insert(table, TableLock { statement, is_exclusive: true, ..TableLock::default() });
+    }
+
+    /// Forgets a lock without telling the tablets.
+    pub fn remove(&mut self, table: TableId) {
+        self.locks.remove(&table);
+    }
+
+    /// See [`Transaction::invalidate_table_locks`].
+    pub fn invalidate(&mut self, tables: &[TableId]) {
+        self.locks.retain(|table, lock| !tables.contains(table) || lock.is_relocked);
+    }
+
+    /// Releases the lock of one table, or all. If the future is dropped, the locks stay on record.
+    pub async fn release(&mut self, kv: &Kv, transaction: TransactionId, only: Option<TableId>) {
+        unlock(kv, transaction, &self.tablets, only).await;
+        self.locks.retain(|table, _| only.is_some_and(|only| only != *table));
+    }
+
+    pub fn is_used(&self, table: TableId) -> bool {
+        self.uses.contains_key(&table)
+    }
+
+    pub fn note_use(&mut self, table: TableId, statement: u32) {
+        self.uses.entry(table).or_insert(statement);
+    }
+
+    /// Follows the rollback of some statements.
+    pub fn forget_uses(&mut self, statements: &RangeInclusive<u32>) {
+        self.uses.retain(|_, statement| !statements.contains(statement));
+    }
+}
 
 /// How a table is locked against writers.
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,11 +141,8 @@ pub(super) async fn acquire(
     timeout: Option<Duration>,
     interrupt: impl Future<Output = Error>,
 ) -> Result<()> {
-    let was_held = transaction.table_locks.contains_key(&table);
-    match was_held {
-        true => transaction.relocked_tables.insert(table),
-        false => transaction.relocked_tables.remove(&table),
-    };
+    let was_held = transaction.table_locks.contains(table);
+    transaction.table_locks.locks.entry(table).and_modify(|lock| lock.is_relocked = true);
     let (was_exclusive, was_sparing) = (transaction.has_locked_table(table), transaction.spares_key_share(table));
     if (was_exclusive || was_held && fencing.is_shared) && (fencing.spares_key_share || !was_sparing) {
         return Ok(());
@@ -66,11 +152,10 @@ pub(super) async fn acquire(
     // Yielding would release the lock that the transaction has.
     let fencing = Fencing { spares_key_share, yields: fencing.yields && has_modes && !was_held, ..fencing };
     // Before the first call, so that the lock is also released if this future is dropped.
-    transaction.table_locks.entry(table).or_insert(transaction.statement);
-    if !was_exclusive {
-        transaction.shared_tables.insert(table);
-    }
-    transaction.lock_tablets.extend(tablets);
+    let locks = &mut transaction.table_locks;
+    locks.tablets.extend(tablets);
+    let lock =
+        locks.locks.entry(table).or_insert(TableLock { statement: transaction.statement, ..TableLock::default() });
     let (kv, id) = (&transaction.kv, transaction.id);
     let expected = kv.router().expecting(was_held);
     let request = FenceRequest { router: kv.router(), transaction: id, table, fencing, expected, tablets };
@@ -79,20 +164,17 @@ pub(super) async fn acquire(
         None => taking.await,
         Some(timeout) => kv.router().env().timeout(timeout, taking).await.unwrap_or_else(|| Err(lock_timeout())),
     };
-    if taken.is_ok() && !fencing.is_shared {
-        transaction.shared_tables.remove(&table);
-    }
-    if taken.is_ok() {
-        match spares_key_share {
-            true => transaction.sparing_tables.insert(table),
-            false => transaction.sparing_tables.remove(&table),
-        };
-    }
-    // After a failed upgrade the transaction still relies on the weaker lock.
-    if taken.is_err() && !was_held {
-        transaction.shared_tables.remove(&table);
-        unlock(kv, id, &transaction.lock_tablets, Some(table)).await;
-        transaction.table_locks.remove(&table);
+    match &taken {
+        Ok(()) => {
+            lock.is_exclusive |= !fencing.is_shared;
+            lock.spares_key_share = spares_key_share;
+        }
+        // After a failed upgrade the transaction still relies on the weaker lock.
+        Err(_) if was_held => {}
+        Err(error) if error.state() == SqlState::QUERY_CANCELED && table != CATALOG => {
+            let _ = kv.router().env().timeout(CANCELLED_RELEASE_MAX, locks.release(kv, id, Some(table))).await;
+        }
+        Err(_) => locks.release(kv, id, Some(table)).await,
     }
     taken
 }
@@ -101,7 +183,7 @@ pub(super) async fn acquire(
 /// another leader since has lost the lock.
 pub(super) async fn check_still_held(transaction: &Transaction, before: &Catalog) -> Result<()> {
     let (kv, mut by_tablets) = (&transaction.kv, BTreeMap::<Vec<TabletId>, Vec<TableId>>::new());
-    for table in transaction.table_locks.keys().copied().filter(|table| before.table(*table).is_some()) {
+    for table in transaction.table_locks.locks.keys().copied().filter(|table| before.table(*table).is_some()) {
         let tablets = Vec::from_iter(kv.tablets_for_change(Some(table), before));
         by_tablets.entry(tablets).or_default().push(table);
     }
@@ -122,9 +204,8 @@ pub(super) async fn unlock(kv: &Kv, transaction: TransactionId, tablets: &BTreeS
 
 /// Releases the table locks that statements from `first` on have taken.
 pub(super) async fn unlock_since(transaction: &mut Transaction, first: u32) {
-    let since = transaction.table_locks.iter().filter(|(table, by)| **by >= first || **table == CATALOG);
-    for table in since.map(|(table, _)| *table).collect::<Vec<_>>() {
-        unlock(&transaction.kv, transaction.id, &transaction.lock_tablets, Some(table)).await;
-        transaction.table_locks.remove(&table);
+    let locks = &mut transaction.table_locks;
+    for table in locks.contains(CATALOG).then_some(CATALOG).into_iter().chain(locks.since(first)) {
+        locks.release(&transaction.kv, transaction.id, Some(table)).await;
     }
 }

@@ -184,7 +184,7 @@ fn a_small_batch_commits_in_one_hop_unless_a_key_is_locked() {
             for number in numbers {
                 batch.push(Write { key: t.key(number), kind: WriteKind::Put(b"a".into()) }).unwrap();
             }
-            assert_eq!(transaction.try_commit_with(&mut batch).await.unwrap(), commits);
+            assert_eq!(transaction.commit_in_one_hop(&mut batch, None).await.unwrap().is_some(), commits);
             for number in numbers {
                 assert_eq!(t.committed(number).await.is_some(), commits);
             }
@@ -276,6 +276,7 @@ fn the_futures_of_short_calls_are_small() {
             snapshot: view.snapshot,
             tables: &tables,
             may_move: false,
+            looks_first: false,
             vouch: Default::default(),
         };
         let mut large = Vec::new();
@@ -287,7 +288,7 @@ fn the_futures_of_short_calls_are_small() {
         check("commit_row", size_of_val(&tablet.commit_row(&[], &[], None, |_, _| Ok(()))), 1024);
         check("get", size_of_val(&transaction.get_at(view, tablet.id, Vec::new())), 1024);
         check("send", size_of_val(&transaction.send(&mut batch, None, None)), 1024);
-        check("one hop", size_of_val(&transaction.try_commit_with(&mut batch)), 1024);
+        check("one hop", size_of_val(&transaction.commit_in_one_hop(&mut batch, None)), 1024);
         check("commit", size_of_val(&transaction.commit()), 2048);
         assert_eq!(large, []);
     });

@@ -21,7 +21,7 @@ use crate::{
     },
     catalog::{Catalog, Table},
     error::{Effect, Result},
-    rpc::calls,
+    rpc::{Interrupt, calls},
     txn::{Expected, TableUse},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -200,13 +200,6 @@ impl Transaction {
         conflict_first(join_all(sending).await)
     }
 
-    /// Tries to commit with `batch` as the only writes, in one hop. After true the transaction has ended. After false nothing has
-    /// happened, because the batch is large or a key is locked: send the batch and commit. Errors are those of
-    /// [`Transaction::commit`], and this future too must be run to its end.
-    pub async fn try_commit_with(&mut self, batch: &mut WriteBatch) -> Result<bool> {
-        self.commit_in_one_hop(batch).await.map(|at| at.is_some())
-    }
-
     /// Whether a single call may commit the running statement in its place.
     pub fn may_commit_in_one_hop(&self) -> bool {
         // After a refresh the statement holds row locks, which a commit in one hop would wait for.
@@ -222,15 +215,22 @@ impl Transaction {
         }
     }
 
-    async fn commit_in_one_hop(&mut self, batch: &mut WriteBatch) -> Result<Option<Timestamp>> {
+    /// Tries to commit with `batch` as the only writes, in one hop. After a timestamp the transaction has ended. After `None` nothing has
+    /// happened, because the batch is large or a key is locked: send the batch and commit. The caller passes errors through
+    /// [`outcome_unknown`]. If the future is dropped, the outcome is unknown too.
+    pub async fn commit_in_one_hop(
+        &mut self,
+        batch: &mut WriteBatch,
+        interrupt: Interrupt<'_>,
+    ) -> Result<Option<Timestamp>> {
         if !self.may_commit_in_one_hop() {
             return Ok(None);
         }
-        let Some(tablet) = batch.only_tablet() else { return boxed(self.commit_in_one_round(batch)).await };
+        let Some(tablet) = batch.only_tablet() else { return boxed(self.commit_in_one_round(batch, interrupt)).await };
         let writes = batch.pending.remove(&tablet).unwrap_or_default().writes;
         let tables = self.written_tables(batch.tables.clone());
         let call = calls::CommitOne { snapshot: self.view().snapshot, writes, tables };
-        let at = match self.kv.router().call(tablet, call).await.map_err(outcome_unknown)? {
+        let at = match self.kv.router().call_until(tablet, call, interrupt).await? {
             calls::CommitResult::Committed(at) => at,
             calls::CommitResult::Locked(writes) => {
                 batch.pending.entry(tablet).or_default().writes = writes;
@@ -242,14 +242,14 @@ impl Transaction {
         Ok(Some(at))
     }
 
-    async fn commit_in_one_round(&mut self, batch: &WriteBatch) -> Result<Option<Timestamp>> {
+    async fn commit_in_one_round(&mut self, batch: &WriteBatch, interrupt: Interrupt<'_>) -> Result<Option<Timestamp>> {
         if !batch.is_small_and_spread() {
             return Ok(None);
         }
         let snapshot = self.view().snapshot;
         let writes = batch.pending.iter().map(|(tablet, pending)| (*tablet, pending.writes.as_slice())).collect();
         let tables = self.written_tables(batch.tables.clone());
-        let committed = one_round::commit(&self.kv, snapshot, writes, &tables).await?;
+        let committed = one_round::commit(&self.kv, snapshot, writes, &tables, interrupt).await?;
         if let Some(at) = committed {
             self.kv.router().note_commit(at);
             self.note_committed();
@@ -273,7 +273,7 @@ impl Transaction {
 
     /// Sends the last writes and locks, and commits; returns the commit timestamp. The future must be run to its end.
     pub async fn commit_with(mut self, mut batch: WriteBatch, lock_timeout: Option<Duration>) -> Result<Timestamp> {
-        if let Some(at) = self.commit_in_one_hop(&mut batch).await? {
+        if let Some(at) = self.commit_in_one_hop(&mut batch, None).await.map_err(outcome_unknown)? {
             return Ok(at);
         }
         if let Err(error) = self.send_last(&mut batch, lock_timeout).await {
@@ -315,9 +315,13 @@ impl Transaction {
     /// enough to keep them out. False if the snapshot may lack what the holder of a lock of the table has committed: the caller takes
     /// a new one, and later statements need not run again for that lock.
     pub async fn use_table(&mut self, table: &Table, lock_timeout: Option<Duration>) -> Result<bool> {
-        let first =
-            self.catalog().keyspace(table.keyspace).and_then(|keyspace| keyspace.tablets().next().map(|it| it.0));
-        let (Some(tablet), Some(used)) = (first, self.table_use(table)) else { return Ok(true) };
+        let is_here = |tablet: &TabletId| self.kv.router().tablets().peek(*tablet).is_some();
+        let nearest = self.catalog().keyspace(table.keyspace).and_then(|keyspace| {
+            let tablets = || keyspace.tablets().map(|it| it.0);
+            tablets().find(is_here).or_else(|| tablets().next())
+        });
+        let used = self.table_use(table).filter(|_| !self.table_locks.is_used(table.id));
+        let (Some(tablet), Some(used)) = (nearest, used) else { return Ok(true) };
         self.begin_statement();
         self.contacted.insert(tablet);
         let call = calls::BufferWrites {
@@ -334,7 +338,7 @@ impl Transaction {
             Err(error) if is_conflict(&error) => false,
             Err(error) => return Err(error),
         };
-        self.used_tables.entry(table.id).or_insert(self.statement);
+        self.table_locks.note_use(table.id, self.statement);
         Ok(is_current)
     }
 
