@@ -115,6 +115,5 @@ fn reached(mut pending: Vec<usize>, steps: &[PreludeStep], reads: &[Vec<usize>])
             pending.extend(reads.get(number).into_iter().flatten());
         }
     }
-    let (leading, others): (Vec<usize>, _) = places.into_iter().partition(|place| steps[*place].subplan.is_leading);
-    [leading, others].concat()
+    places.into_iter().collect()
 }

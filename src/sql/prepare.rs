@@ -55,10 +55,7 @@ pub fn prepare_with_own_rows(
             has_switches |= parameters::has_switches(plan);
         }
         let reads: Vec<_> = subplans.iter().map(|subplan| prelude::reads_of(&subplan.plan)).collect();
-        let leading = bind::setting_source::leading_subplans(&subplans, &reads);
-        let mut subplans = optimize::subplans(bound.plan_mut(), subplans, known);
-        leading.into_iter().for_each(|number| subplans[number].is_leading = true);
-        let subplans: Arc<[Subplan]> = subplans.into();
+        let subplans: Arc<[Subplan]> = optimize::subplans(bound.plan_mut(), subplans, known).into();
         let is_multi = |(table, _): &&(_, u32)| bind.catalog.table(*table).is_some_and(|table| table.is_multi());
         let multi_use = match dependencies.iter().filter(is_multi).count() {
             0 => MultiUse::None,

@@ -161,7 +161,7 @@ impl Query {
         clock: Option<Clock>,
     ) -> Result<Query> {
         let Place { catalog, scratch, access } = place;
-        let watched = clock.is_some();
+        let (watched, context) = (clock.is_some(), context.with_current_settings(false));
         let budget = scratch.budget();
         let executor = Executor::within(node, context.clone(), budget.clone(), clock.clone())?;
         let held = budget.hold_result(0);
@@ -193,11 +193,12 @@ impl Query {
             });
         }
         let fragments = if watched { vec![Measurements::default(); feeds.len()] } else { Vec::new() };
+        let fragment_context = without_with_rows(node, context.clone());
         Ok(Query {
+            fragment_context: fragment_context.with_current_settings(!executor.may_change_settings()),
             executor,
             scratch,
             feeds,
-            fragment_context: without_with_rows(node, context.clone()),
             context,
             view,
             leftover: None,

@@ -91,12 +91,8 @@ pub(super) async fn drive<T, F: Future<Output = Result<T>>>(
         };
         let runtime = runtime(execution)?;
         for (call, reply) in requests {
-            execution.apply_settings()?;
-            let settings = execution.connection.settings.values();
-            let answer = runtime.serve(execution, call).await;
-            execution.show_settings_since(&settings);
             // An error ends the work here. Inside it, a retry with fewer rows could repeat the effects of earlier calls.
-            reply.send(Ok(answer?));
+            reply.send(Ok(runtime.serve(execution, call).await?));
         }
         execution.connection.core.shard.env().yield_if_needed().await;
     }

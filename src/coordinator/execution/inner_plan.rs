@@ -47,7 +47,8 @@ impl Parent {
         // The outermost query holds the snapshot.
         let mut query = Query::new(plan, context, self.view, None, place, self.clock.clone())?;
         if !Arc::ptr_eq(&self.context, &self.fragment_context) {
-            query.fragment_context = without_with_rows(plan, with_slots(&self.fragment_context, &values));
+            let context = without_with_rows(plan, with_slots(&self.fragment_context, &values));
+            query.fragment_context = context.with_current_settings(query.fragment_context.has_fixed_settings);
         }
         (query.in_background, query.deadline) = (self.in_background, self.deadline);
         query.followers.clone_from(&self.followers);

@@ -38,6 +38,7 @@ pub mod sample;
 pub(crate) mod sequence_changes;
 pub(crate) mod sequences;
 mod server_views;
+pub mod settings;
 pub(crate) mod shared_blocks;
 pub(crate) mod short;
 pub(crate) mod stages;
@@ -248,16 +249,10 @@ impl Execution<'_> {
         batch
     }
 
-    /// Gives the session what the statement has changed by `set_config` so far. It precedes work that takes its settings and its
-    /// role from the session, as a routine does.
-    pub fn apply_settings(&mut self) -> Result<()> {
-        self.state.context.as_ref().map_or(Ok(()), |context| apply_setting_changes(self.connection, context))
-    }
-
-    /// Follows such work: shows the statement's expressions what it has changed.
-    pub fn show_settings_since(&self, before: &SettingValues) {
+    /// Shows the statement's expressions the settings that a routine or a trigger has changed.
+    pub fn show_settings_since(&mut self, before: &SettingValues) {
         if let Some(context) = &self.state.context {
-            before.for_each_change(&self.connection.settings, |name, value| context.show_setting(name, value));
+            settings::show_changes(self.connection, context, before);
         }
     }
 
@@ -265,7 +260,7 @@ impl Execution<'_> {
     pub async fn apply_effects(&mut self) -> Result<()> {
         let Some(context) = self.state.context.take() else { return Ok(()) };
         context.take_warnings().into_iter().for_each(|warning| self.connection.warning(warning));
-        apply_setting_changes(self.connection, &context)?;
+        settings::apply_changes(self.connection, &context)?;
         let time = context.take_sleep();
         if !time.is_zero() {
             let env = self.connection.core.shard.env().clone();
@@ -388,19 +383,4 @@ impl Execution<'_> {
         }
         Ok(query)
     }
-}
-
-fn apply_setting_changes(connection: &mut Connection, context: &Context) -> Result<()> {
-    let changes = context.take_setting_changes();
-    if changes.is_empty() {
-        return Ok(());
-    }
-    // Settings end with a transaction, which a read of one row has not opened.
-    connection.open_transaction();
-    // The statement's privileges count, also while a foreign key action or a trigger runs as another role.
-    let definer = connection.set_definer(context.session.definer);
-    let applied = changes.iter().try_for_each(|it| connection.set(&it.name, Some(&it.value), it.local, true));
-    connection.set_definer(definer);
-    // The error of a subquery is dropped if no row needs its value, but a refused change must fail the statement.
-    applied.inspect_err(|_| context.add_setting_changes(changes))
 }

@@ -130,12 +130,8 @@ pub async fn call_trigger(execution: &mut Execution<'_>, call: TriggerCall<'_>) 
         let is_unchanged = boxed(execution.evaluate(|| Ok(redundant_updates::is_unchanged(&old, &new)))).await?;
         return Ok((!is_unchanged).then_some(new));
     }
-    execution.apply_settings()?;
     if full_text::trigger::sources(call.trigger).is_none() {
-        let settings = execution.connection.settings.values();
-        let returned = runtime(execution)?.trigger(execution, call).await;
-        execution.show_settings_since(&settings);
-        return returned;
+        return runtime(execution)?.trigger(execution, call).await;
     }
     let (context, mut row) = (expr::Context::of(execution.connection.facts()), call.new.unwrap_or_default());
     let fields =

@@ -62,14 +62,10 @@ async fn add_subplans(execution: &mut Execution<'_>, statement: &Statement, cont
         Arc::make_mut(context).correlated = Some(statement.subplans.clone());
     }
     Arc::make_mut(context).subplans.resize(statement.subplans.len(), Value::Null);
-    for is_leading in [true, false] {
-        for (number, subplan) in statement.subplans.iter().enumerate() {
-            if subplan.runs == SubplanRuns::Once && subplan.is_leading == is_leading {
-                let view = execution.statement_view();
-                let value = run_early(execution, number, subplan, context, view).await?;
-                Arc::make_mut(context).subplans[number] = value;
-            }
-        }
+    for (number, subplan) in statement.subplans.iter().enumerate().filter(|(_, it)| it.runs == SubplanRuns::Once) {
+        let view = execution.statement_view();
+        let value = run_early(execution, number, subplan, context, view).await?;
+        Arc::make_mut(context).subplans[number] = value;
     }
     Ok(())
 }
@@ -80,9 +76,7 @@ pub async fn run_when_needed(execution: &mut Execution<'_>, number: usize, mut c
     for (inner, subplan) in subplans.iter().enumerate().filter(|(_, it)| it.runs == SubplanRuns::Before(number)) {
         let view = execution.statement_view();
         let value = run_early(execution, inner, subplan, &mut context, view).await?;
-        let values = &mut Arc::make_mut(&mut context).subplans;
-        values.resize(values.len().max(inner + 1), Value::Null);
-        values[inner] = value;
+        Arc::make_mut(&mut context).subplans[inner] = value;
     }
     let subplan = subplans.get(number).ok_or_else(|| Error::internal("a subquery without a plan"))?;
     let view = execution.statement_view();

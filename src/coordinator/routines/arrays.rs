@@ -76,9 +76,8 @@ impl Append {
     }
 }
 
-/// Consecutive elements to store in an array, which first grows by NULLs at either end.
+/// Consecutive elements to store in an array, which first grows by NULLs at its end.
 pub struct Splice<'a> {
-    before: usize,
     after: usize,
     /// Of the first element, in the array that has grown.
     position: usize,
@@ -96,8 +95,8 @@ impl<'a> Splice<'a> {
                 Some(_) => return None,
             };
             let new_end = i64::from(i32::try_from(first + elements.len() as i64).ok()?);
-            let [before, after, position] = [low - first, new_end - end, first - low].map(|it| it.max(0) as usize);
-            return Some(Splice { before, after, position, elements });
+            let (after, position) = ((new_end - end).max(0) as usize, usize::try_from(first - low).ok()?);
+            return Some(Splice { after, position, elements });
         }
         let subscripts = subscripts.filter(|given| given.len() == array.dimensions.len() && elements.len() == 1)?;
         let mut position = 0;
@@ -105,35 +104,31 @@ impl<'a> Splice<'a> {
             let offset = u32::try_from(subscript - i64::from(low)).ok().filter(|offset| *offset < length)?;
             position = position * length as usize + offset as usize;
         }
-        Some(Splice { before: 0, after: 0, position, elements })
+        Some(Splice { after: 0, position, elements })
     }
 
     /// What an array of `bytes` takes afterwards; `None` if that is more than an array may take.
     pub fn bytes_after(&self, array: &Array, bytes: usize) -> Option<usize> {
         let places = self.position..self.position + self.elements.len();
-        let replaced = places.filter_map(|place| array.values.get(place.checked_sub(self.before)?));
+        let replaced = places.filter_map(|place| array.values.get(place));
         let removed: usize = replaced.map(Value::heap_bytes).sum();
         let added: usize = self.elements.iter().map(Value::heap_bytes).sum();
-        let bytes = (bytes + added + (self.before + self.after) * size_of::<Value>()).saturating_sub(removed);
+        let bytes = (bytes + added + self.after * size_of::<Value>()).saturating_sub(removed);
         (bytes <= NESTED_VALUE_BYTES_MAX).then_some(bytes)
     }
 
-    /// How many elements it writes or moves.
-    pub fn moved(&self, array: &Array) -> usize {
-        self.elements.len() + self.after + if self.before > 0 { self.before + array.values.len() } else { 0 }
+    /// How many elements it writes.
+    pub fn written(&self) -> usize {
+        self.elements.len() + self.after
     }
 
     pub fn apply(self, array: &mut Array) {
-        if let [(length, low)] = &mut array.dimensions[..] {
-            *length += (self.before + self.after) as u32;
-            if let ([only], 0, 1) = (self.elements, self.before, self.after) {
+        if let [(length, _)] = &mut array.dimensions[..] {
+            *length += self.after as u32;
+            if let ([only], 1) = (self.elements, self.after) {
                 return array.values.push(only.clone());
             }
-            *low -= self.before as i32;
             array.values.resize(*length as usize, Value::Null);
-            if self.before > 0 {
-                array.values.rotate_right(self.before);
-            }
         }
         array.values[self.position..self.position + self.elements.len()].clone_from_slice(self.elements);
     }

@@ -100,7 +100,7 @@ fn appends_in_place(frame: &Frame<'_>, target: &Target, slots: &[usize], append:
 fn join_operands(frame: &mut Frame<'_>, slots: &[usize], append: &Append) {
     for (number, slot) in slots.iter().enumerate() {
         if number != append.parameter || append.reads_variable {
-            frame.join_texts(&[*slot]);
+            frame.complete_values(&[*slot]);
         }
     }
 }

@@ -169,6 +169,7 @@ async fn run(
     if is_plain && matches!(code.body, Body::Program(_)) {
         state.has_ended_transaction.clone_from(&outer.state.has_ended_transaction);
     }
+    let settings = outer.connection.settings.values();
     let mut execution = Execution { connection: outer.connection, state: &mut state };
     execution.connection.open_transaction();
     let owner = routine.is_security_definer.then(|| execution.connection.catalog().owner(Object::Routine(routine.oid)));
@@ -201,6 +202,7 @@ async fn run(
         outer.state.admission.share_clock(&state.admission);
     }
     visibility::restore_snapshot(outer.connection, saved);
+    outer.show_settings_since(&settings);
     value.map_err(Error::without_position).and_then(|value| restored.map(|()| value))
 }
 

@@ -79,7 +79,7 @@ impl Analysis {
     pub fn value(&self, frame: &mut Frame<'_>, sql: &Sql) -> Option<Typed> {
         let simple = self.simple.as_ref()?;
         let value = frame.integer_value(simple).or_else(|| {
-            frame.join_texts(&sql.slots);
+            frame.complete_values(&sql.slots);
             frame.simple_value(&sql.slots, simple)
         });
         Some(Typed { value: value?, data_type: self.data_type })
@@ -171,7 +171,7 @@ async fn evaluate_by_plan(frame: &mut Frame<'_>, sql: &Sql) -> Result<Typed> {
         },
     };
     let expression = only_expression(&statement).ok_or_else(|| Error::internal("an expression has become a query"))?;
-    frame.join_texts(&sql.slots);
+    frame.complete_values(&sql.slots);
     let simple = analysis.simple.as_ref();
     let value = match is_new {
         true => value_of(frame, &sql.slots, expression, simple).await?,

@@ -10,15 +10,17 @@ use super::{
     expressions,
     loops::Effort,
     rows::RowReader,
+    slot::Slot,
     steps::{Flow, run_block},
-    values::{Typed, is_row, is_shapeless},
+    values::{Typed, common_collation, in_collation, is_row},
 };
 use crate::{
     base::{
         boxed::boxed,
+        limits::NESTED_VALUE_BYTES_MAX,
         sqlstate::SqlState,
         steps,
-        types::{DataType, DeclaredType, TypeKind},
+        types::{Collation, DataType, DeclaredType, TypeKind},
         value::Value,
     },
     coordinator::execution::{Execution, kept::row_store, nested::ALL_ROWS, plan::CachedPlan},
@@ -38,18 +40,6 @@ use crate::{
 };
 use std::{rc::Rc, sync::Arc};
 
-/// A variable while its function runs, but for its value.
-struct Slot {
-    data_type: DataType,
-    domain: Option<u32>,
-    /// It takes the type of each value, as a `record` does.
-    is_open: bool,
-    /// What has been appended to its text since that was last read.
-    tail: String,
-    /// Its part of [`Frame::held`].
-    bytes: usize,
-}
-
 /// The state of one call.
 pub struct Frame<'a> {
     pub routines: &'a Routines,
@@ -62,6 +52,8 @@ pub struct Frame<'a> {
     /// The transition tables of its trigger, by name.
     tables: Vec<(String, Typed)>,
     held: Held,
+    /// That of its arguments, for the variables that are declared without one.
+    collation: Option<Collation>,
     /// The type of its value, or of each of its rows.
     pub result: DataType,
     /// Those of RETURN NEXT and RETURN QUERY.
@@ -81,25 +73,6 @@ pub struct Frame<'a> {
     context: Option<Arc<Context>>,
 }
 
-impl Slot {
-    /// A variable with its first value.
-    fn new(typed: Typed) -> (Slot, Value) {
-        let (is_open, Typed { value, data_type }) = (is_shapeless(typed.data_type), typed.resolved());
-        (Slot { data_type, is_open, domain: None, tail: String::new(), bytes: 0 }, value)
-    }
-
-    /// A copy of its value, with what has been appended.
-    fn completed(&self, value: &Value) -> Value {
-        match value {
-            Value::Text(start) if !self.tail.is_empty() => {
-                steps::count(start.len() + self.tail.len());
-                Value::text([&**start, self.tail.as_str()].concat())
-            }
-            value => value.clone(),
-        }
-    }
-}
-
 impl<'a> Frame<'a> {
     pub fn new(
         routines: &'a Routines,
@@ -111,7 +84,10 @@ impl<'a> Frame<'a> {
         let unset = std::iter::repeat_with(|| Typed::null(DataType::of(TypeKind::Record)));
         let (mut slots, mut values): (Vec<Slot>, Vec<Value>) =
             parameters.into_iter().chain(unset).take(program.variables.len()).map(Slot::new).unzip();
+        let inputs = slots.iter().zip(&code.routine.parameters).filter(|(_, parameter)| parameter.mode.is_input());
+        let collation = common_collation(inputs.map(|(slot, _)| slot.data_type));
         for (slot, parameter) in slots.iter_mut().zip(&code.routine.parameters) {
+            slot.data_type = in_collation(slot.data_type, collation);
             slot.domain = parameter.declared.domain;
         }
         (slots[program.found], values[program.found]) = Slot::new(Typed::of(Value::Bool(false), TypeKind::Bool));
@@ -126,6 +102,7 @@ impl<'a> Frame<'a> {
             values,
             tables: Vec::new(),
             held,
+            collation,
             result,
             rows,
             row_count: 0,
@@ -230,7 +207,7 @@ impl<'a> Frame<'a> {
     }
 
     /// The value of an expression that reads some variables, unless that is left to the general evaluator. It follows
-    /// [`Frame::refresh`] and [`Frame::join_texts`], with no wait in between.
+    /// [`Frame::refresh`] and [`Frame::complete_values`], with no wait in between.
     #[inline]
     pub fn simple_value(&mut self, slots: &[usize], simple: &Simple) -> Option<Value> {
         let context = self.context.as_mut().filter(|_| !simple.is_random || !self.execution.state.is_tentative)?;
@@ -251,18 +228,18 @@ impl<'a> Frame<'a> {
         value
     }
 
-    /// The values of some variables. A text is complete only after [`Frame::join_texts`].
+    /// The values of some variables. They are complete only after [`Frame::complete_values`].
     pub fn parameters(&self, slots: &[usize]) -> impl Iterator<Item = Value> {
         slots.iter().map(|slot| self.values[*slot].clone())
     }
 
-    /// Precedes a read of some variables: joins what has been appended to their texts.
+    /// Precedes a read of some variables: puts their additions into their values.
     #[inline]
-    pub fn join_texts(&mut self, slots: &[usize]) {
+    pub fn complete_values(&mut self, slots: &[usize]) {
         for &slot in slots {
-            if !self.slots[slot].tail.is_empty() {
-                self.values[slot] = self.value_of(slot);
-                self.slots[slot].tail = String::new();
+            if self.slots[slot].has_additions() {
+                self.slots[slot].complete(&mut self.values[slot]);
+                self.slots[slot].drop_additions();
                 self.effort.add(self.slots[slot].bytes);
             }
         }
@@ -274,7 +251,9 @@ impl<'a> Frame<'a> {
     }
 
     pub fn value_of(&self, slot: usize) -> Value {
-        self.slots[slot].completed(&self.values[slot])
+        let mut value = self.values[slot].clone();
+        self.slots[slot].complete(&mut value);
+        value
     }
 
     fn typed(&self, slot: usize) -> Typed {
@@ -287,7 +266,7 @@ impl<'a> Frame<'a> {
         self.values[slot] = typed.value;
         let slot = &mut self.slots[slot];
         (slot.data_type, slot.is_open) = (typed.data_type, false);
-        slot.tail.clear();
+        slot.drop_additions();
     }
 
     pub fn set_found(&mut self, found: bool) {
@@ -299,6 +278,8 @@ impl<'a> Frame<'a> {
         let (variable, mut declared) = (&self.program.variables[slot], self.declared_type(slot)?);
         if let Some(name) = &variable.collation {
             declared.data_type = collated(self.execution.connection, declared.data_type, name)?;
+        } else if matches!(variable.declared, Declared::Named(_)) {
+            declared.data_type = in_collation(declared.data_type, self.collation);
         }
         let (bytes, (empty, null)) = (self.slots[slot].bytes, Slot::new(Typed::null(declared.data_type)));
         (self.slots[slot], self.values[slot]) = (Slot { domain: declared.domain, bytes, ..empty }, null);
@@ -420,6 +401,20 @@ impl<'a> Frame<'a> {
     /// Stores consecutive elements in such an array, from these subscripts on or else at its end. Returns false, and changes
     /// nothing, for a case that is left to the array functions.
     pub fn set_elements(&mut self, slot: usize, subscripts: Option<&[i64]>, elements: &[Value]) -> Result<bool> {
+        if let (Some(&[subscript]), [element]) = (subscripts, elements)
+            && let Some(growth) = self.slots[slot].places_before(&self.values[slot], subscript)
+        {
+            let (slot, added) = (&mut self.slots[slot], growth * size_of::<Value>() + element.heap_bytes());
+            if slot.bytes + added > NESTED_VALUE_BYTES_MAX {
+                return Ok(false);
+            }
+            recharge(&mut self.held, slot.bytes, slot.bytes + added)?;
+            self.effort.add(added);
+            slot.head.extend(std::iter::repeat_n(Value::Null, growth - 1).chain([element.clone()]));
+            slot.bytes += added;
+            return Ok(true);
+        }
+        self.complete_values(&[slot]);
         let Value::Array(array) = &mut self.values[slot] else { return Ok(false) };
         let slot = &mut self.slots[slot];
         let Some(splice) = Splice::new(array, subscripts, elements) else { return Ok(false) };
@@ -428,7 +423,7 @@ impl<'a> Frame<'a> {
         // This copies the array if another variable or a running statement still has it.
         let copied = if Arc::strong_count(array) > 1 { array.values.len() } else { 0 };
         steps::count(copied);
-        self.effort.add(size_of::<Value>() * (copied + splice.moved(array)));
+        self.effort.add(size_of::<Value>() * (copied + splice.written()));
         splice.apply(Arc::make_mut(array));
         slot.bytes = bytes;
         Ok(true)
@@ -455,7 +450,8 @@ impl<'a> Frame<'a> {
         let (slot, bytes) = (&mut self.slots[number], typed.value.heap_bytes());
         recharge(&mut self.held, slot.bytes, bytes)?;
         self.effort.add(bytes);
-        (slot.data_type, slot.tail, slot.bytes) = (typed.data_type, String::new(), bytes);
+        (slot.data_type, slot.bytes) = (typed.data_type, bytes);
+        slot.drop_additions();
         self.values[number] = typed.value;
         Ok(())
     }
@@ -478,7 +474,7 @@ impl<'a> Frame<'a> {
     /// The plan of a statement, and the values of its parameters.
     pub async fn prepare(&mut self, sql: &Sql) -> Result<(Rc<CachedPlan>, Vec<Value>)> {
         let (names, tables) = self.tables_in(&sql.text).await?;
-        self.join_texts(&sql.slots);
+        self.complete_values(&sql.slots);
         let (types, values) = split(sql.slots.iter().map(|slot| self.typed(*slot)).chain(tables));
         Ok((self.code.plan_of(&self.execution, sql, &types, &names).await?, values))
     }
@@ -522,7 +518,8 @@ impl<'a> Frame<'a> {
         let null = || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null");
         let (text, mut parameters) = (text.ok_or_else(null)?, Vec::new());
         for value in using {
-            parameters.push(self.evaluate(value).await?);
+            let Typed { value, data_type } = self.evaluate(value).await?;
+            parameters.push(Typed { value, data_type: data_type.without_collation() });
         }
         let (names, tables) = self.tables_in(&text).await?;
         let variables = Variables::default().with_tables(parameters.len(), &names);

@@ -17,6 +17,7 @@ mod loops;
 mod row_types;
 mod rows;
 mod sequences;
+mod slot;
 mod steps;
 mod transactions;
 mod values;
@@ -65,6 +66,9 @@ impl Runtime for Routines {
                 Box::pin(super::execution::with_rows::serve(execution, number, read))
             }
             HostCall::Routine(call) => Box::pin(call::call_routine(self, execution, call)),
+            HostCall::ChangeSetting => {
+                Box::pin(std::future::ready(super::execution::settings::serve(execution).map(|()| Value::Null)))
+            }
             HostCall::SetRows(set) => Box::pin(rows::next_of_set(set)),
             HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),
             HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),

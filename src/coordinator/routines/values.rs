@@ -5,7 +5,7 @@ use crate::{
         ids::TableId,
         sqlstate::SqlState,
         text,
-        types::{DataType, RowField, TypeKind, described_fields, field_values},
+        types::{Collation, DataType, RowField, TypeKind, described_fields, field_values},
         value::Value,
     },
     catalog::Catalog,
@@ -194,4 +194,16 @@ pub fn result_of(row: Typed, to: DataType, context: &Context) -> Result<Typed> {
         _ => Err(Error::new(SqlState::DATATYPE_MISMATCH, "structure of query does not match function result type")
             .with_detail("The number of returned columns does not match the expected column count.")),
     }
+}
+
+/// The collation of a call with arguments of these types. The binder has given it to all of them, unless theirs conflict.
+pub fn common_collation(types: impl Iterator<Item = DataType>) -> Option<Collation> {
+    let mut collations = types.filter(|it| it.kind.is_collatable()).map(|it| it.collation());
+    let first = collations.next()??;
+    collations.all(|other| other == Some(first)).then_some(first)
+}
+
+/// The type of a variable in a call with this collation.
+pub fn in_collation(data_type: DataType, collation: Option<Collation>) -> DataType {
+    collation.and_then(|collation| data_type.with_collation(collation)).unwrap_or(data_type)
 }

@@ -18,7 +18,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::{Context, Expr, evaluate, functions::subquery::needed_by, predicate, project},
-        plan::expressions::{any, column},
+        plan::expressions::{RoutineCalls, any, column},
     },
 };
 
@@ -60,6 +60,10 @@ impl<F: FnMut(usize, &[usize], Vec<DataType>) -> usize> Stages<F> {
             }
             // Its effects come before those of the subqueries behind it.
             Expr::Call { .. } if needed_by(expr).is_some() => self.compute(expr, guard),
+            Expr::Call { .. } if may_change_settings(expr) && !any(expr, &|it| matches!(it, Expr::Local { .. })) => {
+                expr.children_mut().into_iter().for_each(|part| self.split(part, guard));
+                self.compute(expr, guard);
+            }
             Expr::And(parts) => self.until(parts, guard, |part| is_not(part, false)),
             Expr::Or(parts) => self.until(parts, guard, |part| is_not(part, true)),
             Expr::Coalesce { operands, .. } => {
@@ -135,6 +139,10 @@ fn has_subquery(expr: &Expr) -> bool {
     any(expr, &|part| matches!(part, Expr::Correlated { .. }))
 }
 
+fn may_change_settings(expr: &Expr) -> bool {
+    RoutineCalls::of([expr]) == RoutineCalls::Volatile
+}
+
 fn is_not(operand: Expr, is: bool) -> Expr {
     Expr::IsBool { operand: Box::new(operand), is, negated: true }
 }
@@ -163,7 +171,11 @@ impl Apply {
     ) -> Apply {
         let mut stages = Stages { width, stages: Vec::new(), source };
         let mut expressions = expressions.to_vec();
-        expressions.iter_mut().for_each(|expression| stages.split(expression, None));
+        // Around a change of settings, all are computed in the order in which they are written.
+        match expressions.iter().any(may_change_settings) {
+            true => expressions.iter_mut().for_each(|expression| stages.store(expression, None)),
+            false => expressions.iter_mut().for_each(|expression| stages.split(expression, None)),
+        }
         Apply { input, stages: stages.stages, expressions, waiting: None }
     }
 

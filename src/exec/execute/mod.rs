@@ -172,7 +172,7 @@ impl Executor {
         Ok(Executor { root, sources, environment, done: false, in_step: false, paths, may_change_settings })
     }
 
-    /// Whether it calls `set_config`, or a volatile routine that needs no table's rows. Its sources must then start only when they
+    /// Whether it has a gate, or calls `set_config` or a volatile routine that needs no table's rows. Its sources must then start only when they
     /// are needed, because another node gets the settings that hold when its fragment starts.
     pub fn may_change_settings(&self) -> bool {
         self.may_change_settings

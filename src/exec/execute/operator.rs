@@ -166,7 +166,6 @@ fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
     match expressions.iter().map(effects).sum::<usize>() {
         count @ 2.. => count != sequences_drawn(expressions),
         1 if RoutineCalls::of(expressions) == RoutineCalls::Volatile => true,
-        1 if has_call(expressions, Function::changes_settings) => true,
         1 if expressions.iter().any(|expr| any(expr, &locks_or_notifies)) => true,
         _ => !subplans.is_empty() && expressions.iter().any(|expr| any(expr, &is_volatile_subquery)),
     }
@@ -330,6 +329,7 @@ impl Operator {
         let inner = Inner { source, types: super::output_types(plan) };
         match nesting.clone() {
             Nesting::Lateral(lateral) => {
+                sources.may_change_settings |= lateral.is_gate;
                 let Batching::Planned(batched) = lateral.batching.clone() else {
                     return Operator::Lateral(Box::new(LateralJoin::new(outer, inner, lateral)));
                 };

@@ -14,6 +14,7 @@ use crate::{
     catalog::{Catalog, Keyspace},
     error::{Error, Result},
     sql::{
+        expr::host::{self, HostCall},
         plan::Subplan,
         settings::{DEFINITIONS, FOR_TOOLS},
     },
@@ -22,7 +23,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, LazyLock, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -83,14 +84,21 @@ pub struct SettingChange {
 struct ChangedSettings {
     /// What the session has yet to be given, in order.
     pending: Vec<SettingChange>,
-    /// The current values, by lower-case name.
+    /// The session's facts after the last change of a setting that they may follow from, such as the role or the time zone.
+    facts: Option<Arc<SessionFacts>>,
+    /// The values that were changed since, by lower-case name.
     values: BTreeMap<String, String>,
+    /// Both together, once a context has needed that.
+    merged: Option<Arc<SessionFacts>>,
 }
 
 /// What evaluation leaves behind; shared by all copies of a context.
 #[derive(Debug, Default)]
 pub struct Effects {
     settings: Mutex<ChangedSettings>,
+    /// Whether `settings` has anything, and whether it has facts. Most statements thus never take its lock.
+    has_settings: AtomicBool,
+    has_facts: AtomicBool,
     warnings: Mutex<Vec<Error>>,
     /// The values of the subqueries that were run when they were needed, by number.
     subqueries: Mutex<std::collections::BTreeMap<usize, Value>>,
@@ -116,6 +124,8 @@ impl Effects {
 #[derive(Clone, Debug)]
 pub struct Context {
     pub session: Arc<SessionFacts>,
+    /// It keeps the settings in `session`, whatever the statement changes.
+    pub has_fixed_settings: bool,
     /// `$1` … of the statement, already of the types it was planned with.
     pub parameters: Vec<Value>,
     /// Results of uncorrelated subqueries, and values of the row around a correlated one, by number.
@@ -185,6 +195,7 @@ impl Context {
     pub fn of(session: Arc<SessionFacts>) -> Context {
         Context {
             session,
+            has_fixed_settings: false,
             parameters: Vec::new(),
             new_keyspaces: Vec::new(),
             subplans: Vec::new(),
@@ -218,7 +229,7 @@ impl Context {
         (self.parameters, *effects.draws.get_mut()) = (Vec::new(), 0);
         effects.subqueries.get_mut().is_ok_and(|values| values.is_empty())
             && effects.spilled_rows.get_mut().is_ok_and(|rows| rows.is_empty())
-            && effects.settings.get_mut().is_ok_and(|settings| settings.values.is_empty())
+            && !*effects.has_settings.get_mut()
             && self.subplans.is_empty()
             && self.subplan_errors.is_empty()
             && self.spilled_rows.is_empty()
@@ -292,15 +303,59 @@ impl Context {
 
     /// Shows expressions a value that the session has got since the statement began.
     pub fn show_setting(&self, name: &str, value: &str) {
-        self.changed_settings().values.insert(name.to_ascii_lowercase(), value.to_owned());
+        let mut changed = self.changed_settings();
+        changed.values.insert(name.to_ascii_lowercase(), value.to_owned());
+        changed.merged = None;
+        self.effects.has_settings.store(true, Ordering::Relaxed);
     }
 
-    /// The session's facts with the current settings, if the statement has changed any.
-    pub fn changed_session(&self) -> Option<SessionFacts> {
-        let values = Some(self.changed_settings().values.clone()).filter(|values| !values.is_empty())?;
-        let mut session = SessionFacts::clone(&self.session);
-        session.settings.extend(values);
-        Some(session)
+    /// Shows expressions all settings of the session, with the role, the search path and the style that follow from them.
+    pub fn show_facts(&self, facts: Arc<SessionFacts>) {
+        let mut changed = self.changed_settings();
+        (changed.merged, changed.facts, changed.values) = (Some(facts.clone()), Some(facts), BTreeMap::new());
+        self.effects.has_settings.store(true, Ordering::Relaxed);
+        self.effects.has_facts.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the statement has changed settings, and this context follows that.
+    #[inline]
+    pub fn follows_changes(&self) -> bool {
+        self.effects.has_settings.load(Ordering::Relaxed) && !self.has_fixed_settings
+    }
+
+    /// The session's facts with the statement's changes of settings, and with the catalog of this context.
+    pub fn current_session(&self) -> Arc<SessionFacts> {
+        let (mut changed, own) = (self.changed_settings(), &self.session);
+        if let Some(merged) = changed.merged.as_ref().filter(|it| Arc::ptr_eq(&it.catalog, &own.catalog)) {
+            return merged.clone();
+        }
+        let mut session = SessionFacts::clone(changed.facts.as_ref().unwrap_or(own));
+        (session.catalog, session.style.types) = (own.catalog.clone(), own.style.types.clone());
+        session.settings.extend(changed.values.clone());
+        changed.merged.insert(Arc::new(session)).clone()
+    }
+
+    /// The context for a function or a cast, if the statement may have changed the role, the search path or the style.
+    #[inline]
+    pub(crate) fn with_changed_session(&self) -> Option<Box<Context>> {
+        if self.effects.has_facts.load(Ordering::Relaxed) && !self.has_fixed_settings { self.updated() } else { None }
+    }
+
+    #[cold]
+    fn updated(&self) -> Option<Box<Context>> {
+        let session = Some(self.current_session()).filter(|session| !Arc::ptr_eq(session, &self.session))?;
+        fiber::charge(10 * (self.parameters.len() + self.subplans.len()));
+        Some(Box::new(Context { session, ..self.clone() }))
+    }
+
+    /// The context for a plan that starts now, if the statement has changed settings. See [`Context::has_fixed_settings`].
+    #[inline]
+    pub fn with_current_settings(mut self: Arc<Self>, are_fixed: bool) -> Arc<Context> {
+        if self.effects.has_settings.load(Ordering::Relaxed) {
+            let context = Arc::make_mut(&mut self);
+            (context.session, context.has_fixed_settings) = (context.current_session(), are_fixed);
+        }
+        self
     }
 
     /// Something to tell the user beside the result, unless there is much already. Of a copy on another node nobody would hear
@@ -320,12 +375,15 @@ impl Context {
     /// The value of a setting, with what this statement and its routines have done to it.
     pub fn setting(&self, name: &str) -> Option<String> {
         let key = name.to_ascii_lowercase();
-        self.changed_settings().values.get(&key).or_else(|| self.session.settings.get(&key)).cloned().or_else(|| {
+        let changed = self.follows_changes().then(|| self.changed_settings());
+        let session = changed.as_ref().and_then(|it| it.facts.as_ref()).unwrap_or(&self.session);
+        let value = changed.as_ref().and_then(|it| it.values.get(&key)).or_else(|| session.settings.get(&key)).cloned();
+        value.or_else(|| {
             FOR_TOOLS.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.default_value().to_owned())
         })
     }
 
-    /// Fails when the statement has changed more than a session may hold.
+    /// Changes a setting of the session. Fails when the statement has changed more than a session may hold.
     pub(super) fn change_setting(&self, change: SettingChange) -> Result<()> {
         let (count, bytes) = self.record_change(change);
         fiber::charge(20 * count);
@@ -334,6 +392,9 @@ impl Context {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many or too long configuration parameters")
                 .with_hint("Call set_config for fewer names."));
         }
+        // A refusal ends the statement at the host. A fragment that an earlier release has planned has no host, and leaves the
+        // change for the end of its statement.
+        _ = host::call(HostCall::ChangeSetting);
         Ok(())
     }
 

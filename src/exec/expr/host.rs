@@ -17,6 +17,8 @@ use std::{
 pub enum HostCall {
     Sequence(SequenceCall),
     Routine(RoutineCall),
+    /// Gives the session the change of a setting that is in the statement's context.
+    ChangeSetting,
     /// The next rows of a set-returning function, as the fields of one record.
     SetRows(SetHandle),
     Transaction(super::functions::locks::TransactionCall),

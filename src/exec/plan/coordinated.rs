@@ -104,15 +104,10 @@ pub struct Lateral {
     pub keys: Vec<Expr>,
     /// An outer row without inner rows comes out with NULLs.
     pub is_left: bool,
+    /// It only runs subqueries or items of one row before its inner plan starts (`sql/bind/gate.rs`). As a join it would lose
+    /// that order. No condition above it reads its outer columns.
+    pub is_gate: bool,
     pub batching: Batching,
-}
-
-impl Lateral {
-    /// Whether it only runs subqueries before its inner plan starts (`sql/bind/gate.rs`). As a join it would lose that order.
-    pub fn is_gate(&self) -> bool {
-        !self.keys.is_empty()
-            && self.keys.iter().all(|key| crate::sql::expr::functions::subquery::needed_by(key).is_some())
-    }
 }
 
 /// Whether a dependent join serves many outer rows with one run.
@@ -238,7 +233,7 @@ impl Operation {
 
 impl SetFunctions {
     /// Whether one of them is a user's routine.
-    pub(crate) fn has_routine(&self) -> bool {
+    pub fn has_routine(&self) -> bool {
         self.calls.iter().any(|call| matches!(call.function, SetFunction::Registered(it) if calls_routine(it)))
     }
 

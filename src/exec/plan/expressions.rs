@@ -120,7 +120,8 @@ pub(crate) fn sequences_drawn(expressions: &[Expr]) -> usize {
     oids.len()
 }
 
-/// The least predictable kind of user-defined routine that some expressions call.
+/// The least predictable kind of user-defined routine that some expressions call. `set_config` counts as a volatile one, since
+/// triggers and policies can tell for which row it was last called.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RoutineCalls {
     #[default]
@@ -137,7 +138,7 @@ impl RoutineCalls {
         for expr in expressions {
             walk(expr, &mut |part| {
                 if let Expr::Call { function, .. } = part
-                    && calls_routine(*function)
+                    && (calls_routine(*function) || function.changes_settings())
                 {
                     let is_volatile = function::volatility(*function) == Volatility::Volatile;
                     calls = calls.max(if is_volatile { RoutineCalls::Volatile } else { RoutineCalls::Stable });

@@ -325,8 +325,6 @@ pub struct Subplan {
     pub plan: Node,
     pub kind: SubplanKind,
     pub runs: SubplanRuns,
-    /// It runs before the subplans that are not leading, because they must see the settings that the leading ones change.
-    pub is_leading: bool,
     /// Each run may give another value, whatever it is run with.
     pub is_volatile: bool,
     pub estimate: Estimate,

@@ -104,6 +104,19 @@ pub enum Reread {
 }
 
 impl Reread {
+    /// The scans whose statements have changed settings, under the settings that their plans began with. They may have run before
+    /// or after the change, so both must be compared.
+    pub fn with_first_settings<T: Copy>(reads: &[(T, Reread)]) -> Vec<(T, Reread)> {
+        let copies = reads.iter().filter_map(|(place, read)| match read {
+            Reread::Scans { plan, context } if context.follows_changes() => {
+                let context = Arc::new(Context { has_fixed_settings: true, ..Context::clone(context) });
+                Some((*place, Reread::Scans { plan: plan.clone(), context }))
+            }
+            _ => None,
+        });
+        copies.collect()
+    }
+
     /// The storages that it reads.
     pub fn storages(&self) -> Vec<StorageId> {
         let mut storages = Vec::new();

@@ -3,7 +3,7 @@
 use super::{
     Binder,
     call::AGGREGATE_BASE,
-    coerce::relabelled_column,
+    coerce::without_relabel,
     collation::collated_type,
     compare::unnested,
     grouping_sets::{self, SET_NUMBER, Set, SetBinding},
@@ -89,7 +89,7 @@ impl Grouping {
 
     /// The group that has an expression's value. In `g(f(x)) … GROUP BY f(x)`, inlining may leave the bare `x` of the inner call.
     fn find_value(&self, expr: &Expr) -> Option<usize> {
-        let relabels = |group: &usize| relabelled_column(&self.groups[*group]).is_some_and(|it| it.is_same(expr));
+        let relabels = |group: &usize| without_relabel(&self.groups[*group]).is_same(expr);
         self.find(expr).or_else(|| self.computed.iter().copied().find(relabels))
     }
 

@@ -130,7 +130,7 @@ impl Binder<'_> {
             keys = arguments.iter().map(key).collect();
         }
         apply_byte_order(&mut keys, order_by.iter().copied());
-        collate_keys(self.context, &mut keys)?;
+        collate_keys(self, &mut keys)?;
         let data_type = derived_type(aggregate_type(resolved.result, &arguments), &arguments)?;
         pass_rules(self.context, name, &mut arguments);
         if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {

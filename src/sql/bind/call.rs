@@ -319,7 +319,7 @@ impl Binder<'_> {
             (_, [(only, _)]) if name == "unnest" && is_unknown(data_type(only)) => {
                 return Err(self.at(function::unresolved(name, &types, Failure::Ambiguous), span));
             }
-            _ if name == "session_user" => return Ok(self.session_user(resolved.result)),
+            _ if name == "session_user" => return self.session_user(resolved.result),
             // They quote what a cast to text gives, which for a boolean is not its output form.
             (function, _) if function.is(&quote::QUOTE_LITERAL) || function.is(&quote::QUOTE_NULLABLE) => {
                 resolved.arguments.fill(DataType::of(TypeKind::Text))
@@ -337,6 +337,7 @@ impl Binder<'_> {
             _ => {}
         }
         self.volatile_calls += usize::from(resolved.volatility == Volatility::Volatile);
+        self.may_change_settings |= resolved.function.changes_settings();
         let mut converted = Vec::with_capacity(arguments.len());
         for ((argument, tree), &to) in arguments.into_iter().zip(&resolved.arguments) {
             converted.push(self.argument(argument, to, tree)?);
@@ -376,12 +377,21 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// The plan is made anew when the session's user changes, so fragments need not know it.
-    fn session_user(&self, data_type: DataType) -> Expr {
-        match self.context.actor.session_name {
-            name if name != self.context.actor.name => Expr::Literal { value: Value::text(name), data_type },
-            _ => Expr::Call { function: Function::of(&session::CURRENT_USER), arguments: Vec::new(), data_type },
+    /// The plan is made anew when the session's user changes. Its role may change within the statement, so `current_user` stands
+    /// in only where there are no settings.
+    fn session_user(&self, data_type: DataType) -> Result<Expr> {
+        let name = self.context.actor.session_name;
+        if name != self.context.actor.name {
+            return Ok(Expr::Literal { value: Value::text(name), data_type });
         }
+        let [text, truth] = [TypeKind::Text, TypeKind::Bool].map(DataType::of);
+        let function = function::resolve("current_setting", &[text, truth])?.function;
+        let arguments = vec![
+            Expr::Literal { value: Value::text("session_authorization"), data_type: text },
+            Expr::Literal { value: Value::Bool(true), data_type: truth },
+        ];
+        let user = Expr::Call { function: Function::of(&session::CURRENT_USER), arguments: Vec::new(), data_type };
+        Ok(Expr::Coalesce { operands: vec![Expr::Call { function, arguments, data_type }, user], data_type })
     }
 
     fn coalesce(&mut self, trees: &[&ast::Expr], scope: Scope<'_>, span: Span) -> Result<Expr> {

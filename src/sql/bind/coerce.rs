@@ -295,6 +295,7 @@ pub(super) fn modifier_limits_values(data_type: DataType) -> bool {
 /// The value within an implicit cast that changes only its type.
 pub(super) fn without_relabel(expr: &Expr) -> &Expr {
     match expr {
+        _ if super::call_collation::is_sealed(expr) => expr,
         Expr::Cast { operand, to, explicit: false } if !to.kind.is_row() && is_relabel(operand.data_type(), *to) => {
             operand
         }

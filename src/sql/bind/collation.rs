@@ -7,6 +7,7 @@
 use super::{
     BindContext, Binder,
     anonymous_rows::{comparable, with_fields},
+    call_collation::is_sealed,
     rows::integer_literal,
 };
 use crate::{
@@ -21,7 +22,7 @@ use crate::{
         expr::{Comparison, Expr, collation_key::collation_key, comparable::is_incomparable, function::type_name},
         names,
         parse::SourceText,
-        plan::SortKey,
+        plan::{SortKey, expressions::walk},
         resolve::types,
     },
 };
@@ -67,8 +68,9 @@ pub(super) fn collated(operand: Expr, collation: Collation) -> Expr {
 }
 
 /// What to sort by, for a `key` that has the value of `source`.
-pub(super) fn sort_key(context: &BindContext<'_>, key: Expr, source: &Expr) -> Result<Expr> {
-    match order_of(context, derive(source)?.decided()?, &key) {
+pub(super) fn sort_key(binder: &Binder<'_>, key: Expr, source: &Expr) -> Result<Expr> {
+    let context = binder.context;
+    match order_of(context, of_compared(binder, std::slice::from_ref(source))?.decided()?, &key) {
         Some(order) => collation_key(key, order),
         None => comparable(ordered_row(context, key)?, true, context.catalog),
     }
@@ -128,9 +130,9 @@ pub(super) fn pass_rules(context: &BindContext<'_>, name: &str, arguments: &mut 
 }
 
 /// Makes keys sort by the collations of their expressions.
-pub(super) fn collate_keys(context: &BindContext<'_>, keys: &mut [SortKey]) -> Result<()> {
+pub(super) fn collate_keys(binder: &Binder<'_>, keys: &mut [SortKey]) -> Result<()> {
     for key in keys {
-        key.expression = sort_key(context, key.expression.clone(), &key.expression)?;
+        key.expression = sort_key(binder, key.expression.clone(), &key.expression)?;
     }
     Ok(())
 }
@@ -160,13 +162,12 @@ pub(super) fn with_derived_collation(mut expr: Expr) -> Result<Expr> {
 
 /// The sides of a comparison, or their sort keys if a locale orders them.
 pub(super) fn collated_sides(
-    context: &BindContext<'_>,
-    source: &SourceText,
+    binder: &Binder<'_>,
     comparison: Comparison,
     sides: [Expr; 2],
     span: Span,
 ) -> Result<[Expr; 2]> {
-    let derivation = derive_from(&sides).map_err(|error| source.at(error, span))?;
+    let (context, derivation) = (binder.context, of_compared(binder, &sides).map_err(|error| binder.at(error, span))?);
     let [left, right] = sides.map(without_collate);
     if matches!(super::compare::symbol(comparison), "=" | "<>") {
         return Ok([left, right]);
@@ -176,6 +177,18 @@ pub(super) fn collated_sides(
         None if right.data_type().array => Ok([left, right]),
         None => Ok([ordered_row(context, left)?, ordered_row(context, right)?]),
     }
+}
+
+/// The derivation for values that are compared or sorted. Earlier releases gave calls other collations, so their stored definitions
+/// may have conflicts. These keep working: the bodies of inlined functions decide as they did then, or else the last collation.
+fn of_compared(binder: &Binder<'_>, values: &[Expr]) -> Result<Derivation> {
+    let (derived, is_decided) = (derive_from(values), |it: &Derivation| *it != Derivation::Conflict);
+    if binder.lookup.replayed().is_none() || derived.as_ref().is_ok_and(is_decided) {
+        return derived;
+    }
+    let mut last = None;
+    values.iter().for_each(|value| walk(value, &mut |part| last = part.data_type().collation().or(last)));
+    Ok(merged(values, true).ok().filter(is_decided).or(last.map(Derivation::Implicit)).unwrap_or(Derivation::Default))
 }
 
 /// For what DISTINCT, GROUP BY or a set operation compares.
@@ -197,8 +210,8 @@ fn require_operator(source: &SourceText, which: &str, data_type: DataType, span:
 }
 
 /// Where the collation of an expression comes from.
-#[derive(Clone, Copy)]
-enum Derivation {
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Derivation {
     Default,
     /// It is a `name`, which has the collation `C` whatever the default is.
     Name,
@@ -209,7 +222,7 @@ enum Derivation {
 }
 
 impl Derivation {
-    fn decided(self) -> Result<Option<Collation>> {
+    pub fn decided(self) -> Result<Option<Collation>> {
         match self {
             Derivation::Default => Ok(None),
             Derivation::Name => Ok(Some(Collation::C)),
@@ -240,7 +253,16 @@ impl Derivation {
     }
 }
 
-fn derive(expr: &Expr) -> Result<Derivation> {
+pub(super) fn derive(expr: &Expr) -> Result<Derivation> {
+    derive_from([expr])
+}
+
+pub(super) fn derive_from<'e>(operands: impl IntoIterator<Item = &'e Expr>) -> Result<Derivation> {
+    merged(operands, false)
+}
+
+/// With `opens_calls`, an inlined function has the collation of its body.
+fn derive_one(expr: &Expr, opens_calls: bool) -> Result<Derivation> {
     fiber::charge(20);
     // The type of a row constructor is costly to find.
     let Some(data_type) = Some(expr).filter(|expr| !matches!(expr, Expr::Row(_))).map(Expr::data_type) else {
@@ -250,7 +272,11 @@ fn derive(expr: &Expr) -> Result<Derivation> {
     match (expr, own) {
         _ if !data_type.kind.is_collatable() => Ok(Derivation::Default),
         (Expr::Cast { explicit: true, .. }, Some(collation)) => Ok(Derivation::Explicit(collation)),
-        _ => Ok(match (fiber::recurse(|| derive_from(expr.children()))?, own) {
+        (Expr::Cast { operand, .. }, _) if is_sealed(expr) => match opens_calls {
+            true => fiber::recurse(|| merged(operand.children(), true)),
+            false => Ok(own.map_or(Derivation::Default, Derivation::Implicit)),
+        },
+        _ => Ok(match (fiber::recurse(|| merged(expr.children(), opens_calls))?, own) {
             (explicit @ Derivation::Explicit(_), _) => explicit,
             (_, Some(collation)) if collation != Collation::DEFAULT => Derivation::Implicit(collation),
             (Derivation::Default, _) if data_type.kind == TypeKind::Name && !matches!(expr, Expr::Cast { .. }) => {
@@ -261,8 +287,10 @@ fn derive(expr: &Expr) -> Result<Derivation> {
     }
 }
 
-fn derive_from<'e>(operands: impl IntoIterator<Item = &'e Expr>) -> Result<Derivation> {
-    operands.into_iter().try_fold(Derivation::Default, |so_far, operand| so_far.merge(derive(operand)?))
+fn merged<'e>(operands: impl IntoIterator<Item = &'e Expr>, opens_calls: bool) -> Result<Derivation> {
+    operands
+        .into_iter()
+        .try_fold(Derivation::Default, |so_far, operand| so_far.merge(derive_one(operand, opens_calls)?))
 }
 
 /// The type of a column that stands for an expression, whose operands then no longer give it their collation.
@@ -286,7 +314,7 @@ pub(super) fn field_type(expr: &Expr, drops_modifier: bool) -> DataType {
 }
 
 /// A value needs no declared length, so one that leaves no room for the collation is dropped.
-fn with_collation(data_type: DataType, collation: Collation) -> DataType {
+pub(super) fn with_collation(data_type: DataType, collation: Collation) -> DataType {
     data_type.with_collation(collation).or_else(|| data_type.bare().with_collation(collation)).unwrap_or(data_type)
 }
 

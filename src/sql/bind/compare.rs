@@ -79,7 +79,7 @@ impl Binder<'_> {
             let [left, right] = sides.map(|side| self.row_side(side, common, comparison));
             sides = [left?, right?];
         }
-        let [left, right] = collated_sides(self.context, self.source, comparison, sides, span)?;
+        let [left, right] = collated_sides(self, comparison, sides, span)?;
         Ok((left, right))
     }
 
@@ -287,7 +287,7 @@ impl Binder<'_> {
             self.implicit(right, array_type, right_span)?
         };
         let function = Function::Quantified { comparison, all };
-        let arguments = collated_sides(self.context, self.source, comparison, [left, right], span)?.into();
+        let arguments = collated_sides(self, comparison, [left, right], span)?.into();
         Ok(Expr::Call { function, arguments, data_type: BOOL })
     }
 

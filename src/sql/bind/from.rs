@@ -8,7 +8,6 @@ use super::{
     relation::Name,
     row_identity::with_row_identity,
     scope::{Namespace, ScopeColumn, plain},
-    setting_source,
     size::{count_implied, too_complex},
     trace::UNNAMED_SUBQUERY,
     view::Stored,
@@ -82,8 +81,7 @@ impl Binder<'_> {
         if !matches!(factor, Factor::Join(_)) {
             self.count_relation()?;
         }
-        let first_subplan = self.subplans.len();
-        let (mut source, span) = match factor {
+        let (source, span) = match factor {
             Factor::Table(name, None) => (self.named(name, alias)?, name.span()),
             Factor::Table(name, Some(sample)) => {
                 let (plan, namespace) = self.named(name, alias)?;
@@ -124,10 +122,6 @@ impl Binder<'_> {
             }
         };
         count_implied(self.context, source.1.columns.len())?;
-        // Within a subquery of an expression, the item runs only if that subquery does.
-        if base == 0 || self.with.is_top_level(&source.0) {
-            source.0 = setting_source::hoisted(self, source.0, first_subplan);
-        }
         Ok((source, span))
     }
 

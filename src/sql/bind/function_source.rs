@@ -3,6 +3,7 @@
 use super::{
     Binder,
     clauses::alias_clauses,
+    collation::with_derived_collation,
     from::Source,
     json_domains::{domain_condition, populates_row},
     rows::field_origin,
@@ -212,7 +213,7 @@ impl Binder<'_> {
         let name = called.tree.name.0.last().and_then(|part| part.as_ident()).map(names::fold).unwrap_or_default();
         let bound =
             self.function(&called.tree, Scope { namespace: &Namespace::default(), clause: Clause::FromFunction })?;
-        let mut bound = self.settle(bound, span)?;
+        let mut bound = with_derived_collation(self.settle(bound, span)?)?;
         if bound.children().into_iter().any(has_set_call) {
             let message = "set-returning functions must appear at top level of FROM";
             return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, span));

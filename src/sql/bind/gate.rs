@@ -1,10 +1,11 @@
-//! Keeps a subquery with effects from running for a part of the plan that never starts.
+//! Keeps a subquery with effects from running for a part of the plan that never starts, and one that depends on settings from
+//! running before they are changed (`setting_order.rs`).
 //!
 //! An indexed condition, a LIMIT or a window frame needs the value of its subquery before its operator starts, so it cannot ask for
 //! it row by row (`lazy_subquery.rs`). If the operator starts with the statement, the subquery runs before the statement. Otherwise a
 //! *gate* goes above the part of the plan that may not start: a dependent join with one outer row, whose keys run the subqueries.
 
-use super::{lazy_subquery::subplan_of, setting_source::is_setting_source};
+use super::lazy_subquery::subplan_of;
 use crate::{
     base::{
         types::{DataType, TypeKind},
@@ -27,28 +28,38 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The calls that run subplans, by their numbers.
 type Calls = BTreeMap<usize, Expr>;
 
-/// Defers the subplans with effects that are not needed whenever the statement starts. WITH queries must be expanded.
-pub(super) fn add_gates(root: Option<&mut Logical>, subplans: &mut [BoundSubplan]) -> Result<()> {
-    let candidates = early_with_effects(subplans);
-    if candidates.is_empty() {
+/// Defers the subplans that have effects or are among `of_settings`, unless they are needed whenever the statement starts.
+/// WITH queries must be expanded.
+pub(super) fn add_gates(
+    root: Option<&mut Logical>,
+    subplans: &mut [BoundSubplan],
+    of_settings: &BTreeSet<usize>,
+) -> Result<()> {
+    let with_effects = with_effects(subplans);
+    if with_effects.is_empty() && of_settings.is_empty() {
         return Ok(());
     }
-    let (mut used, mut certain) = (BTreeMap::new(), BTreeSet::new());
+    let (mut used, mut certain, mut early) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
     if let Some(root) = root.as_deref() {
         note_uses(root, &mut used);
         certain.extend(needed_at_start(root, false));
-        // `LIMIT $1` is hardly ever 0, and a deferred setting source would run after the subqueries that must see it.
-        let limited = needed_at_start(below_parameter_limit(root), false);
-        certain.extend(limited.into_iter().filter(|number| is_setting_source(&subplans[*number].plan)));
+        if !of_settings.is_empty() {
+            early.extend(before_effects(root, &with_effects));
+        }
     }
     let mut calls = Calls::new();
     // A subplan refers only to earlier ones.
     for (number, subplan) in subplans.iter_mut().enumerate().rev() {
-        if let Some(&data_type) = used.get(&number)
-            && candidates.contains(&number)
-            && !certain.contains(&number)
-        {
-            calls.insert(number, when_needed(number, data_type, true)?);
+        let has_effects = with_effects.contains(&number);
+        let is_deferred = match subplan.runs {
+            SubplanRuns::Once | SubplanRuns::Before(_) => {
+                (has_effects || of_settings.contains(&number) && !early.contains(&number)) && !certain.contains(&number)
+            }
+            // Another copy of its expression asks for it.
+            runs => runs == SubplanRuns::WhenNeeded,
+        };
+        if is_deferred && let Some(&data_type) = used.get(&number) {
+            calls.insert(number, when_needed(number, data_type, has_effects)?);
             subplan.runs = SubplanRuns::WhenNeeded;
         }
         note_uses(&subplan.plan, &mut used);
@@ -56,21 +67,21 @@ pub(super) fn add_gates(root: Option<&mut Logical>, subplans: &mut [BoundSubplan
         if matches!(subplan.runs, SubplanRuns::Once | SubplanRuns::Slot) {
             certain.extend(needed_at_start(&subplan.plan, false));
         }
+        if matches!(subplan.runs, SubplanRuns::Once | SubplanRuns::PerRow) && early.contains(&number) {
+            early.extend(before_effects(&subplan.plan, &with_effects));
+        }
     }
     if !calls.is_empty() {
-        // A setting source must run before the scans beside its reader, so it needs a gate above them all.
-        let mut by_readers = calls.clone();
-        by_readers.retain(|number, _| !is_setting_source(&subplans[*number].plan));
         for plan in root.into_iter().chain(subplans.iter_mut().map(|subplan| &mut subplan.plan)) {
-            put_calls_in_readers(plan, &by_readers);
+            put_calls_in_readers(plan, &calls);
             gate_all(plan, &calls);
         }
     }
     Ok(())
 }
 
-/// The subplans that would run before their users, and that have effects or read a subplan with effects.
-fn early_with_effects(subplans: &[BoundSubplan]) -> BTreeSet<usize> {
+/// The subplans that have effects or read a subplan with effects.
+fn with_effects(subplans: &[BoundSubplan]) -> BTreeSet<usize> {
     let mut found = BTreeSet::new();
     for (number, subplan) in subplans.iter().enumerate().filter(|(_, it)| it.runs != SubplanRuns::Slot) {
         let mut has_effects = subplan.plan.any_expression(&|expr| effects(expr) > 0)
@@ -80,20 +91,28 @@ fn early_with_effects(subplans: &[BoundSubplan]) -> BTreeSet<usize> {
             found.insert(number);
         }
     }
-    found.retain(|number| matches!(subplans[*number].runs, SubplanRuns::Once | SubplanRuns::Before(_)));
     found
 }
 
-/// The input of a statement's LIMIT, if that has a parameter.
-fn below_parameter_limit(mut plan: &Logical) -> &Logical {
-    let is_parameter = |part: &Expr| matches!(part, Expr::Parameter { .. });
-    loop {
-        match plan {
-            Logical::Project { input, .. } => plan = input,
-            Logical::Limit { input, limit: Some(limit), .. } if any(limit, &is_parameter) => plan = input,
-            _ => return plan,
+/// The subplans in the parts of a plan that have no effects and follow none. They see the settings that the plan starts with, so
+/// they need no gate, which would keep those parts from being joined by their indexes.
+fn before_effects(plan: &Logical, with_effects: &BTreeSet<usize>) -> BTreeSet<usize> {
+    let has_effects = |expr: &Expr| {
+        effects(expr) > 0 || any(expr, &|part| subplan_of(part).is_some_and(|it| with_effects.contains(&it)))
+    };
+    let (mut found, mut pending) = (BTreeSet::new(), vec![plan]);
+    while let Some(plan) = pending.pop() {
+        if !plan.any_expression(&has_effects) && !plan.calls_set_routine() {
+            plan.walk(&mut |part| found.extend(subplan_of(part)));
+        } else if !preconditions(plan).iter().any(has_effects) {
+            pending.extend(started_inputs(plan));
         }
     }
+    found
+}
+
+fn started_inputs(plan: &Logical) -> impl Iterator<Item = &Logical> {
+    plan.inputs().into_iter().take(if delays_later_inputs(plan) { 1 } else { usize::MAX })
 }
 
 fn note_uses(plan: &Logical, used: &mut BTreeMap<usize, DataType>) {
@@ -122,7 +141,7 @@ fn is_constant(expr: &Expr) -> bool {
 }
 
 /// The conditions, over no row, without which an operator reads nothing.
-fn preconditions(plan: &Logical) -> Vec<Expr> {
+pub(super) fn preconditions(plan: &Logical) -> Vec<Expr> {
     let all: Vec<Expr> = match plan {
         Logical::Filter { predicate, .. } => predicate.iter().filter(|part| is_constant(part)).cloned().collect(),
         Logical::Limit { limit: Some(limit), .. } if is_constant(limit) => {
@@ -136,6 +155,21 @@ fn preconditions(plan: &Logical) -> Vec<Expr> {
     all.into_iter().map(optimize::folded).filter(|part| !is_true(part)).collect()
 }
 
+/// Moves them out of a filter, for a gate above it. Behind the gate they could fail, if that changes a setting.
+pub(super) fn take_preconditions(plan: &mut Logical) -> Vec<Expr> {
+    let conditions = preconditions(plan);
+    if let Logical::Filter { predicate, .. } = plan {
+        predicate.retain(|part| !is_constant(part));
+    }
+    conditions
+}
+
+/// A dependent join that starts `inner` after `outer` has given its only row.
+pub(super) fn gate(outer: Logical, slots: Vec<usize>, keys: Vec<Expr>, inner: Logical) -> Logical {
+    let lateral = Lateral { slots, keys, is_left: false, is_gate: true, batching: Batching::Never };
+    outer.nested(inner, Nesting::Lateral(lateral))
+}
+
 /// The subplans whose values a plan needs whenever it starts. `is_admitted`: the preconditions of its first operator hold.
 fn needed_at_start(plan: &Logical, is_admitted: bool) -> BTreeSet<usize> {
     let (mut needed, mut pending) = (BTreeSet::new(), vec![(plan, is_admitted)]);
@@ -145,8 +179,7 @@ fn needed_at_start(plan: &Logical, is_admitted: bool) -> BTreeSet<usize> {
             continue;
         }
         plan.expressions().into_iter().for_each(|expr| add_subplans(expr, &mut needed));
-        let started = if delays_later_inputs(plan) { 1 } else { usize::MAX };
-        pending.extend(plan.inputs().into_iter().take(started).map(|input| (input, false)));
+        pending.extend(started_inputs(plan).map(|input| (input, false)));
     }
     needed
 }
@@ -161,12 +194,21 @@ fn put_calls(expr: &mut Expr, calls: &Calls) {
     });
 }
 
-/// A materialized WITH query is read on the coordinator, so its readers can ask for it themselves.
+/// A materialized WITH query is read on the coordinator, so its readers can ask for it themselves. So does a branch of CASE or
+/// COALESCE, whose subquery may fail where it is not needed.
 fn put_calls_in_readers(plan: &mut Logical, calls: &Calls) {
     let mut pending = vec![plan];
     while let Some(plan) = pending.pop() {
         if let Logical::Generate { generator: Generator::Rows(rows), .. } = plan {
             put_calls(rows, calls);
+        } else if let Logical::Filter { predicate: list, .. } | Logical::Project { expressions: list, .. } = plan {
+            let mut parts = Vec::from_iter(list);
+            while let Some(part) = parts.pop() {
+                match part {
+                    Expr::Case { .. } | Expr::Coalesce { .. } => put_calls(part, calls),
+                    _ => parts.extend(part.children_mut()),
+                }
+            }
         }
         pending.extend(plan.inputs_mut());
     }
@@ -178,14 +220,13 @@ fn gate_all(plan: &mut Logical, calls: &Calls) {
     while let Some((mut plan, may_not_start)) = pending.pop() {
         if may_not_start {
             let needed = needed_at_start(plan, false);
-            plan = gated(plan, &needed, Vec::new(), calls);
+            plan = gated(plan, &needed, false, calls);
         }
-        let conditions = preconditions(plan);
-        if let Some(first) = conditions.first() {
+        if let Some(first) = preconditions(plan).first() {
             let mut known = BTreeSet::new();
             add_subplans(first, &mut known);
             let needed = &needed_at_start(plan, true) - &known;
-            plan = gated(plan, &needed, conditions, calls);
+            plan = gated(plan, &needed, true, calls);
         }
         let delays = delays_later_inputs(plan);
         pending.extend(plan.inputs_mut().into_iter().enumerate().map(|(place, input)| (input, delays && place > 0)));
@@ -196,7 +237,7 @@ fn gate_all(plan: &mut Logical, calls: &Calls) {
 fn gated<'p>(
     plan: &'p mut Logical,
     needed: &BTreeSet<usize>,
-    mut conditions: Vec<Expr>,
+    tests_preconditions: bool,
     calls: &Calls,
 ) -> &'p mut Logical {
     let deferred = needed.iter().filter_map(|number| Some((*number, calls.get(number)?.clone())));
@@ -204,15 +245,9 @@ fn gated<'p>(
     if slots.is_empty() {
         return plan;
     }
-    // The gate takes over the preconditions. Behind it they could fail, if one of its subplans changes a setting.
-    if let Logical::Filter { predicate, .. } = plan
-        && !conditions.is_empty()
-    {
-        predicate.retain(|part| !is_constant(part));
-    }
+    let mut conditions = if tests_preconditions { take_preconditions(plan) } else { Vec::new() };
     conditions.iter_mut().for_each(|part| put_calls(part, calls));
-    let lateral = Lateral { slots, keys, is_left: false, batching: Batching::Never };
     let inner = std::mem::replace(plan, Logical::one_row());
-    *plan = Logical::one_row().filtered(conditions).nested(inner, Nesting::Lateral(lateral));
+    *plan = gate(Logical::one_row().filtered(conditions), slots, keys, inner);
     plan.inputs_mut().swap_remove(1)
 }

@@ -7,6 +7,7 @@
 use super::{
     Binder,
     scope::{Clause, Namespace, Scope},
+    setting_order::depends_on_settings,
 };
 use crate::{
     base::{fiber, ids::TableId},
@@ -108,7 +109,7 @@ impl Binder<'_> {
     fn early_run_has_effects(&self, number: usize) -> Option<bool> {
         let subplan = self.subplans.get(number).filter(|subplan| subplan.runs == SubplanRuns::Once)?;
         let all = self.with_subqueries(expressions_of(&subplan.plan));
-        // A subquery that changes settings runs early, so that the scans of its statement see them.
+        // `setting_order.rs` decides when a change of settings runs.
         let has_effects = all.iter().any(|expr| effects(expr) > setting_changes(expr))
             || subplan.is_volatile && subplan.plan.calls_set_routine();
         let reads_change = all.iter().any(|expr| subplan_of(expr).is_some_and(|read| self.is_modifying_cte(read)));
@@ -162,12 +163,36 @@ impl Binder<'_> {
                 *part = call.clone();
             }
         });
+        if matches!(scope.clause, Clause::Update | Clause::Returning) {
+            self.follow_setting_changes(expr, first)?;
+        }
         // LIMIT is evaluated where no host serves the calls, so the expression that chooses among them becomes a subquery.
         if scope.clause == Clause::Limit && !calls.is_empty() {
             let value = Expr::Subplan { number: self.subplans.len(), data_type: expr.data_type() };
             let plan = Logical::one_row().projected(vec![std::mem::replace(expr, value)]);
             let (kind, runs) = (SubplanKind::Scalar, SubplanRuns::Once);
             self.subplans.push(BoundSubplan { plan, kind, runs, is_volatile: true });
+        }
+        Ok(())
+    }
+
+    /// For an expression that is evaluated for the changed rows, outside any plan: defers its subqueries from number `first` on
+    /// that must see what the statement has done to the settings by then.
+    pub(super) fn follow_setting_changes(&mut self, expr: &mut Expr, first: usize) -> Result<()> {
+        let mut pending = Vec::from_iter(self.may_change_settings.then_some(expr));
+        while let Some(part) = pending.pop() {
+            let Expr::Subplan { number, data_type } = *part else {
+                pending.extend(part.children_mut());
+                continue;
+            };
+            let BoundSubplan { ref plan, runs, is_volatile, .. } = self.subplans[number];
+            if number >= first
+                && matches!(runs, SubplanRuns::Once | SubplanRuns::WhenNeeded)
+                && (plan.calls_set_routine() || self.with_subqueries([&*part]).into_iter().any(depends_on_settings))
+            {
+                self.subplans[number].runs = SubplanRuns::WhenNeeded;
+                *part = when_needed(number, data_type, is_volatile)?;
+            }
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ pub(crate) mod anonymous_rows;
 mod arguments;
 pub(crate) mod assignment;
 mod call;
+mod call_collation;
 mod clauses;
 mod coerce;
 mod collation;
@@ -85,7 +86,7 @@ pub(crate) mod select_state;
 pub(crate) mod sequence;
 pub(crate) mod set_calls;
 mod set_operation;
-pub(super) mod setting_source;
+mod setting_order;
 mod share;
 mod size;
 mod special;
@@ -283,6 +284,8 @@ pub(in crate::sql) struct Binder<'a> {
     relations: usize,
     /// Calls of volatile functions so far: what was bound while their number grew is volatile.
     volatile_calls: usize,
+    /// Whether one of them is `set_config` or a routine.
+    may_change_settings: bool,
     /// Whether a function that gives the size of a table or database is called.
     reads_sizes: bool,
 }
@@ -307,6 +310,7 @@ impl<'a> Binder<'a> {
             read: BTreeMap::new(),
             relations: 0,
             volatile_calls: 0,
+            may_change_settings: false,
             reads_sizes: false,
         }
     }
@@ -318,7 +322,11 @@ impl<'a> Binder<'a> {
 
     fn finish(mut self, mut bound: Bound, needs: Vec<Need>) -> Result<BoundStatement> {
         with::expand(&self.with, bound.plan_mut(), &mut self.subplans)?;
-        gate::add_gates(bound.plan_mut(), &mut self.subplans)?;
+        let of_settings = match self.may_change_settings {
+            true => setting_order::order(bound.plan_mut(), &mut self.subplans, self.context.statistics)?,
+            false => Default::default(),
+        };
+        gate::add_gates(bound.plan_mut(), &mut self.subplans, &of_settings)?;
         let mut parameters = Vec::with_capacity(self.parameters.len());
         for (index, decided) in self.parameters.into_iter().enumerate() {
             let Some(data_type) = decided.filter(|data_type| data_type.kind != TypeKind::Unknown) else {

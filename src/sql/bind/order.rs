@@ -267,7 +267,7 @@ impl Binder<'_> {
             if keys.iter().all(|(other, _)| *other != position) {
                 let key = column(position, data_type);
                 let source = by_bytes.then(|| in_byte_order(key.clone()));
-                let expression = sort_key(self.context, key, source.as_ref().unwrap_or(&projected[position]))?;
+                let expression = sort_key(self, key, source.as_ref().unwrap_or(&projected[position]))?;
                 keys.push((position, SortKey { expression, descending, nulls_first }));
             }
         }

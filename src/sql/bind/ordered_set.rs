@@ -114,7 +114,7 @@ impl Binder<'_> {
                 parts.filter.map(|it| binder.condition(it, "FILTER", Scope { clause: Clause::Filter, ..scope }));
             let direct = binder.is_same_in_rows(direct, &keys).then_some(&direct[..]);
             let mut aggregate = collecting(name, direct, keys, filter.transpose()?);
-            collate_keys(binder.context, &mut aggregate.order_by)?;
+            collate_keys(binder, &mut aggregate.order_by)?;
             Ok(aggregate)
         })?;
         let Some(Finalizer { function, mut arguments, data_type }) = finalizer else { return Ok(collected) };
@@ -139,7 +139,7 @@ impl Binder<'_> {
             for (value, key) in direct.into_iter().zip(keys) {
                 let (pair, _) = self.unify(vec![(key.expression.clone(), span), (value, span)], "WITHIN GROUP")?;
                 let Ok(pair) = <[Expr; 2]>::try_from(pair) else { continue };
-                let [expression, value] = collated_sides(self.context, self.source, Comparison::Less, pair, span)?;
+                let [expression, value] = collated_sides(self, Comparison::Less, pair, span)?;
                 key.expression = expression;
                 let flags = [key.descending, key.nulls_first].map(|flag| literal(Value::Bool(flag), TypeKind::Bool));
                 arguments.extend([value].into_iter().chain(flags));

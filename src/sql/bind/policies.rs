@@ -274,7 +274,8 @@ impl Secured {
             let fails = Expr::IsBool { operand: Box::new(condition), is: true, negated: true };
             (fails, Expr::Literal { value: Value::text(message), data_type: TEXT })
         });
-        let message = Expr::Case { branches: branches.collect(), otherwise: None, data_type: TEXT };
+        let mut message = Expr::Case { branches: branches.collect(), otherwise: None, data_type: TEXT };
+        binder.follow_setting_changes(&mut message, 0)?;
         Ok(binder.row_program(vec![message]))
     }
 }

@@ -2,7 +2,9 @@
 
 use super::{
     Binder, Bound, Query,
+    call_collation::CallCollation,
     coerce::{relabelled, without_relabel},
+    collation::derived_type,
     overloads::{self, Arguments, Candidate, call_parameters, resolved},
     position::Start,
     routine_sql::bind_default,
@@ -251,14 +253,17 @@ impl<'a> Binder<'a> {
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint("Cast the argument to its type."));
         }
         let mut arguments = self.routine_arguments(routine, chosen, given)?;
+        let collation = CallCollation::give_to(&mut arguments, self.lookup.replayed().is_some())?;
         let inlined = self.inlined(routine, &arguments, data_type);
         let is_volatile = routine.volatility == RoutineVolatility::Volatile;
         self.context.state.need(Need::Routine { oid: routine.oid, may_write: is_volatile && inlined.is_none() });
         if let Some(body) = inlined {
             self.volatile_calls += usize::from(expr::volatility(&body) == Volatility::Volatile);
-            return Ok(body);
+            return Ok(collation.result(body));
         }
         self.volatile_calls += usize::from(is_volatile);
+        self.may_change_settings |= is_volatile;
+        let data_type = derived_type(data_type, &arguments).unwrap_or(data_type);
         arguments.insert(0, Expr::Literal { value: Value::Oid(routine.oid), data_type: DataType::of(TypeKind::Oid) });
         Ok(Expr::Call { function: kernel_of(routine)?, arguments, data_type })
     }

@@ -234,7 +234,7 @@ impl Binder<'_> {
                 left = lower(self.explicit(left, data_type, span)?);
                 right = lower(self.explicit(right, data_type, span)?);
             }
-            let [left, right] = collated_sides(self.context, self.source, comparison, [left, right], span)?;
+            let [left, right] = collated_sides(self, comparison, [left, right], span)?;
             lefts.push(left);
             rights.push(right);
         }
@@ -344,7 +344,7 @@ impl Binder<'_> {
         let around = self.around.pop().ok_or_else(|| Error::internal("a join without its left side"))?;
         *left = around.lateral.unwrap_or_default();
         let (keys, slots) = around.captured.into_iter().map(|(expression, _, slot)| (expression, slot)).unzip();
-        Ok((bound?, Lateral { slots, keys, is_left: false, batching: Batching::Never }))
+        Ok((bound?, Lateral { slots, keys, is_left: false, is_gate: false, batching: Batching::Never }))
     }
 
     /// Runs `bind` with the left sides from level `base` on in scope.

@@ -137,7 +137,7 @@ fn bind(binder: &mut Binder<'_>, body: &Body<'_>) -> Result<Logical> {
     }
     let converted = |(position, (from, to)): (usize, (DataType, &DataType))| {
         // A conversion that changes no value keeps the modifier and the collation, which the result does not have.
-        binder.convert(column(position, from), *to, false, Span::empty()).map(|value| match value {
+        binder.convert(column(position, from), to.without_collation(), false, Span::empty()).map(|value| match value {
             Expr::Column { .. } => column(position, *to),
             value => value,
         })

@@ -191,7 +191,7 @@ impl Binder<'_> {
             definition.order.push(self.sort_key_of(key, scope)?);
         }
         apply_byte_order(&mut definition.order, order_by);
-        collate_keys(self.context, &mut definition.order)?;
+        collate_keys(self, &mut definition.order)?;
         if definition.partition.iter().chain(&definition.order).any(|key| has_call_of(&key.expression, WINDOW_BASE)) {
             return Err(self.error(
                 SqlState::WINDOWING_ERROR,

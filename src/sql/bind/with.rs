@@ -16,7 +16,6 @@ use super::{
     clauses::{Alias, alias_clauses},
     relation::Name,
     scope::ScopeColumn,
-    setting_source::SettingItems,
 };
 use crate::{
     base::{
@@ -48,7 +47,6 @@ pub(super) struct With {
     unfinished: Vec<Unfinished>,
     /// The place in `unfinished` of one that was named before its turn. The error that goes with it is not for the user.
     wanted: Option<usize>,
-    pub setting_items: SettingItems,
 }
 
 /// What the name of a WITH query means.
@@ -79,11 +77,6 @@ struct Cte {
 }
 
 impl With {
-    /// Whether a plan is a use of a WITH query that no other query encloses.
-    pub fn is_top_level(&self, plan: &Logical) -> bool {
-        used_by(plan).is_some_and(|number| self.all.iter().any(|cte| cte.number == number && cte.depth == 0))
-    }
-
     /// Takes all WITH queries out of scope, until they are [set](With::set_visible) again.
     pub fn take_visible(&mut self) -> Vec<(String, Visible)> {
         std::mem::take(&mut self.visible)

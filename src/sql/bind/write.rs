@@ -6,6 +6,7 @@
 use super::{
     Binder, Bound, Query, Returning,
     dispatch::bind_sql,
+    lazy_subquery::subplan_of,
     planning::plan_query,
     policies::restrict_change,
     target::Target,
@@ -175,9 +176,7 @@ impl Binder<'_> {
         let mut subplans = Vec::new();
         for expression in &program.expressions {
             walk(expression, &mut |part| {
-                if let Expr::Subplan { number, data_type } | Expr::Correlated { number, data_type, .. } = part {
-                    subplans.push(Expr::Subplan { number: *number, data_type: *data_type });
-                }
+                subplans.extend(subplan_of(part).map(|number| Expr::Subplan { number, data_type: part.data_type() }));
             });
         }
         if subplans.is_empty() {
@@ -240,10 +239,15 @@ impl Binder<'_> {
             .chain(returning.iter().flat_map(|returning| &returning.expressions));
         let row_calls = self.calls_in(for_rows);
         let conflict = on_conflict.map(|clause| Arc::new(self.conflict_programs(clause)));
-        let (names, checks): (Vec<String>, Vec<Expr>) = target.view_checks().iter().cloned().unzip();
+        let (names, mut checks): (Vec<String>, Vec<Expr>) = target.view_checks().iter().cloned().unzip();
+        checks.iter_mut().try_for_each(|check| self.follow_setting_changes(check, 0))?;
         let view_checks = (!names.is_empty()).then(|| (names, self.row_program(checks)));
         let (returning, fields) = match returning {
-            Some(Returning { expressions, fields }) => (Some(self.row_program(expressions)), fields),
+            Some(Returning { mut expressions, fields }) => {
+                // Those of a view's columns were bound before the clause.
+                expressions.iter_mut().try_for_each(|value| self.follow_setting_changes(value, 0))?;
+                (Some(self.row_program(expressions)), fields)
+            }
             None => (None, Vec::new()),
         };
         let change = Some(Change {

@@ -62,7 +62,9 @@ pub(super) fn nesting(nesting: &Nesting, names: &[String], left_width: usize) ->
             let values =
                 lateral.slots.iter().zip(&lateral.keys).map(|(&number, key)| slot(number, expression(key, names)));
             let title = if lateral.is_left { "Lateral Left Join" } else { "Lateral Join" };
-            (title.to_owned(), vec![("Parameters", Detail::List(values.collect()))])
+            let parameters =
+                (!lateral.is_gate || !lateral.slots.is_empty()).then(|| ("Parameters", Detail::List(values.collect())));
+            (title.to_owned(), Vec::from_iter(parameters))
         }
         Nesting::RuntimeFilter(filter) => {
             let mut details = conditions(&filter.keys, &filter.residual);

@@ -49,7 +49,7 @@ pub fn is_candidate(plan: &Logical, kind: Option<SubplanKind>, used: &Use) -> bo
         size += 1;
         match operator {
             Logical::Scan { table, with_key, .. } => is_plain &= !table.is_multi() && !with_key,
-            Logical::Nested { nesting, .. } => is_plain &= matches!(**nesting, Nesting::Lateral(_)),
+            Logical::Nested { nesting, .. } => is_plain &= matches!(&**nesting, Nesting::Lateral(it) if !it.is_gate),
             Logical::Limit { limit, .. } => stops_early |= limit.is_some(),
             Logical::Generate { generator, .. } => has_series |= matches!(generator, Generator::Series { .. }),
             Logical::Sequential { operation, .. } => {

@@ -50,7 +50,7 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
             let ids = planner.new_ids(values.iter().map(Expr::data_type));
             let keys = ids.iter().map(|&id| planner.column(id)).collect();
             let slots = (first_slot..first_slot + ids.len()).collect();
-            let lateral = Lateral { slots, keys, is_left: false, batching: Batching::Never };
+            let lateral = Lateral { slots, keys, is_left: false, is_gate: false, batching: Batching::Never };
             let outer = Plan::source(Logical::one_row(), Vec::new()).computed(ids, values);
             plan.replace(|scan| Plan::new(Operator::Lateral(lateral), vec![outer, scan], Vec::new()));
         }

@@ -12,7 +12,7 @@ use crate::sql::{
     expr::Expr,
     plan::{
         JoinKind,
-        expressions::{any, conjunction},
+        expressions::{RoutineCalls, any, conjunction},
         logical::Logical,
     },
 };
@@ -25,6 +25,8 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
         }
         match &mut plan.operator {
             Operator::Compute(expressions) if !expressions.iter().any(is_nested) => {}
+            // Its subqueries must see the settings that the calls before them change.
+            Operator::Compute(expressions) if RoutineCalls::of(expressions.iter()) == RoutineCalls::Volatile => {}
             Operator::Compute(_) | Operator::Aggregate { .. } | Operator::Sequential(_) => lift(plan, planner),
             Operator::Filter(list) | Operator::Join { kind: JoinKind::Inner, condition: list } => {
                 let later = conjunction(list.extract_if(.., |part| holds_one(part)).collect());

@@ -63,7 +63,13 @@ impl First {
     pub fn looked_up(self, scan: Plan, unnesting: &mut Unnesting<'_, '_>) -> Numbered {
         let domain = unnesting.domain();
         let keys = domain.keys.iter().map(|&id| unnesting.planner.column(id)).collect();
-        let lateral = Lateral { slots: unnesting.slots.to_vec(), keys, is_left: false, batching: Batching::FirstRows };
+        let lateral = Lateral {
+            slots: unnesting.slots.to_vec(),
+            keys,
+            is_left: false,
+            is_gate: false,
+            batching: Batching::FirstRows,
+        };
         let inner = scan.first_rows(self.keys, self.count);
         domain.map(|domain| Plan::new(Operator::Lateral(lateral), vec![domain, inner], Vec::new()))
     }

@@ -36,7 +36,7 @@ fn keeps_left_rows(plan: &Plan) -> bool {
         Operator::Join { kind, .. } => *kind == JoinKind::Left,
         Operator::Lateral(lateral) => {
             (lateral.is_left || aggregate_subquery::is_one(&plan.inputs[1]))
-                && !lateral.is_gate()
+                && !lateral.is_gate
                 && !plan.inputs[1].expressions().any(calls_volatile)
         }
         _ => false,

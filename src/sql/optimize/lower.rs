@@ -12,7 +12,7 @@ use crate::{
         expr::{Aggregate, Expr},
         plan::{
             JoinKind,
-            coordinated::Nesting,
+            coordinated::{Lateral, Nesting},
             expressions::{calls_volatile, move_columns, of_aggregate, substitute, walk},
             logical::Logical,
         },
@@ -181,11 +181,7 @@ impl Lowering<'_> {
                 joined.ids.truncate(shown);
                 joined
             }
-            Operator::Lateral(mut lateral) => {
-                let (outer, inner) = self.sides(next(), next(), &ascending(with_read(wanted, &lateral.keys)));
-                self.place(&outer.ids, &mut lateral.keys);
-                outer.beside(inner, rows, |outer, inner| outer.nested(inner, Nesting::Lateral(lateral)))
-            }
+            Operator::Lateral(lateral) => self.dependent_join((next(), next()), lateral, rows, wanted),
             Operator::Sequential(mut operation) => {
                 let mut read = ascending(with_read(wanted, operation.expressions()));
                 read.retain(|id| !ids.contains(id));
@@ -266,6 +262,33 @@ impl Lowering<'_> {
         let mut lowered = below.under(rows, |input| Logical::Aggregate { input, groups, aggregates });
         self.place(&lowered.ids, lowered.plan.expressions_mut());
         Lowered { ids, ..lowered }
+    }
+
+    fn dependent_join(
+        &mut self,
+        (outer, inner): (Plan, Plan),
+        mut lateral: Lateral,
+        rows: f64,
+        wanted: &[Id],
+    ) -> Lowered {
+        let defined = inner.defined();
+        let (of_inner, of_outer): (Vec<Id>, Vec<Id>) = wanted.iter().copied().partition(|id| defined.contains(id));
+        let inner = self.narrow(inner, &ascending(of_inner));
+        // The slots of any other dependent join may also be read by the plans of subqueries.
+        if lateral.is_gate {
+            let mut read = BTreeSet::new();
+            inner.plan.walk(&mut |part| {
+                if let Expr::Subplan { number, .. } = part {
+                    read.insert(*number);
+                }
+            });
+            let all = std::mem::take(&mut lateral.slots).into_iter().zip(std::mem::take(&mut lateral.keys));
+            (lateral.slots, lateral.keys) =
+                all.filter(|(slot, key)| read.contains(slot) || calls_volatile(key)).unzip();
+        }
+        let outer = self.narrow(outer, &ascending(with_read(&of_outer, &lateral.keys)));
+        self.place(&outer.ids, &mut lateral.keys);
+        outer.beside(inner, rows, |outer, inner| outer.nested(inner, Nesting::Lateral(lateral)))
     }
 
     /// The two inputs of a join, each with its part of the wanted columns.

@@ -128,7 +128,7 @@ pub fn subplans(
         statistics.note_subplan_rows(number, estimate.rows);
         let batched =
             candidate.and_then(|(copy, used)| batched::plan(copy, Some(kind), used, (&plan, &estimate), statistics));
-        Subplan { plan, kind, runs, is_leading: false, is_volatile, estimate, batched }
+        Subplan { plan, kind, runs, is_volatile, estimate, batched }
     };
     subplans.into_iter().enumerate().map(planned).collect()
 }
@@ -164,6 +164,13 @@ pub(crate) fn unites_indexes(
     parameters::substitute(&mut plan, given);
     let Logical::Scan { table, columns, filter, .. } = logical(plan, statistics).plan else { return false };
     !access(&table, &columns, filter, Wanted::default(), statistics).union.is_empty()
+}
+
+/// Whether the conditions of a plan fix a unique key.
+pub(crate) fn finds_one_row(plan: &Logical, statistics: &dyn Statistics) -> bool {
+    let (mut plan, _) = import::import(plan.copy(), &mut Planner::new(statistics));
+    text_casts::rule(&mut plan);
+    properties::is_unique(&plan, &Default::default(), statistics)
 }
 
 /// An expression with its constant parts computed.

@@ -92,7 +92,7 @@ fn sink(plan: &mut Plan, mut predicates: Vec<Expr>, budget: &mut Budget) -> Vec<
                 .any(|key| matches!(key.expression, Expr::Column { position, .. } if position == id)),
             _ => !ids.contains(&id),
         }),
-        Operator::Lateral(lateral) if lateral.is_gate() => {
+        Operator::Lateral(lateral) if lateral.is_gate => {
             let (inner, above) = reading_only(predicates, |_| true);
             push(&mut plan.inputs[1], inner, budget);
             return above;

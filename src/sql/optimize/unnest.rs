@@ -23,7 +23,7 @@ use super::{
 use crate::{
     base::limits::PLAN_COPIED_NODES_MAX,
     sql::{
-        expr::Expr,
+        expr::{Expr, functions::subquery::needed_by},
         plan::{
             JoinKind, SortKey, SubplanKind, SubplanRuns,
             expressions::{calls_volatile, columns_of, is_volatile},
@@ -96,6 +96,7 @@ fn add_run(plan: &Logical, numbers: &mut BTreeSet<usize>) {
         if let Expr::Correlated { number, .. } | Expr::Subplan { number, .. } = part {
             numbers.insert(*number);
         }
+        numbers.extend(needed_by(part));
     });
 }
 
@@ -163,7 +164,7 @@ impl Joining<'_, '_> {
             {
                 with_plan_stack(|| self.join_values(&mut plan.inputs[0], expressions));
             }
-            Operator::Lateral(lateral) if !is_limited && !lateral.is_gate() => {
+            Operator::Lateral(lateral) if !is_limited && !lateral.is_gate => {
                 if let Some(joined) = with_plan_stack(|| self.lateral(plan)) {
                     *plan = joined;
                 }
@@ -301,7 +302,8 @@ impl Joining<'_, '_> {
     fn subquery<'e>(&mut self, expr: &'e Expr, left: &Plan) -> Option<Subquery<'e>> {
         let (number, correlation) = use_of(expr)?;
         let subplan = self.subplans.get(number).filter(|subplan| !subplan.is_volatile && *self.budget > 0)?;
-        if matches!(expr, Expr::Subplan { .. }) && subplan.runs != SubplanRuns::Once {
+        if matches!(expr, Expr::Subplan { .. }) && !matches!(subplan.runs, SubplanRuns::Once | SubplanRuns::WhenNeeded)
+        {
             return None;
         }
         let (plan, output) = import(subplan.plan.clone(), self.planner);
@@ -316,7 +318,7 @@ impl Joining<'_, '_> {
         let subplan = &self.subplans[number];
         let (_, of_run) = super::query(subplan.plan.clone(), self.planner.known);
         let is_better = match subplan.runs {
-            SubplanRuns::Once => of_run.rows > LIST_ROWS_MAX && has_key(join),
+            SubplanRuns::Once | SubplanRuns::WhenNeeded => of_run.rows > LIST_ROWS_MAX && has_key(join),
             _ => self.is_cheaper(left, join, read, correlation.keys, of_run.cost),
         };
         self.joined.extend(is_better.then(|| (number, correlation.slots.to_vec())));

@@ -28,8 +28,8 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
         if inner.expressions().any(holds_subquery) || outer.depth() + inner.depth() > PLAN_DEPTH_MAX {
             return;
         }
-        let is_gate = |plan: &Plan| matches!(&plan.operator, Operator::Lateral(inner) if inner.is_gate());
-        if lateral.is_gate() || inner.operators().any(is_gate) {
+        let is_gate = |plan: &Plan| matches!(&plan.operator, Operator::Lateral(inner) if inner.is_gate);
+        if lateral.is_gate || inner.operators().any(is_gate) {
             return;
         }
         let correlation = Correlation { slots: &lateral.slots, keys: &lateral.keys };

@@ -39,6 +39,7 @@ fn loops_over_arrays_texts_and_documents_take_linear_work() {
     with_meter(SHAPES[0], |meter| async move {
         for (declared, body) in [
             (ARRAYS, "a[i] := i;"),
+            (ARRAYS, "a[n - i] := i; b[-2 * i] := i;"),
             (ARRAYS, "a := array_append(a, i);"),
             (ARRAYS, "a := a || i || ARRAY[b[i], cardinality(a)];"),
             (ARRAYS, "b[i] := coalesce(b[i - 1], 0) + array_length(b, 1); s := s + b[i];"),
@@ -48,9 +49,12 @@ fn loops_over_arrays_texts_and_documents_take_linear_work() {
         ] {
             assert!(grows_linearly(&meter, declared, body).await, "{body}");
         }
-        for (declared, control) in
-            [(ARRAYS, "a := b; b[i] := i;"), (TEXTS, "s := s || 'x'; k := length(s);"), (DOCUMENTS, "x := t -> i;")]
-        {
+        for (declared, control) in [
+            (ARRAYS, "a := b; b[i] := i;"),
+            (ARRAYS, "a[n - i] := i; s := cardinality(a);"),
+            (TEXTS, "s := s || 'x'; k := length(s);"),
+            (DOCUMENTS, "x := t -> i;"),
+        ] {
             assert!(!grows_linearly(&meter, declared, control).await, "{control}");
         }
     });

@@ -78,12 +78,6 @@ fn current_role(execution: &Execution<'_>) -> RoleId {
     execution.connection.actor(&execution.connection.catalog()).role
 }
 
-/// The role for an AFTER trigger that is queued now. The statement may have changed it by `set_config`.
-fn queuing_role(execution: &mut Execution<'_>) -> Result<RoleId> {
-    execution.apply_settings()?;
-    Ok(current_role(execution))
-}
-
 /// The role to return to after an AFTER trigger, which runs as the role that queued it.
 #[must_use]
 pub enum Caller {
@@ -288,7 +282,7 @@ impl RowTriggers {
         if self.after.is_empty() {
             return Ok(());
         }
-        let role = queuing_role(execution)?;
+        let role = current_role(execution);
         let mut holds = Vec::with_capacity(self.after.len());
         for &place in &self.after {
             holds.push(boxed(conditions(execution, pipeline, rules, place, rows)).await?);
@@ -373,7 +367,7 @@ pub async fn begin_change(
     let mut after = Vec::new();
     for (place, trigger) in matching(rules, event, assigned, pipeline.as_replica).filter(|(_, it)| !it.for_each_row) {
         if trigger.timing == TriggerTiming::After {
-            after.push((rules.clone(), place, event, queuing_role(execution)?));
+            after.push((rules.clone(), place, event, current_role(execution)));
         } else if pipeline.statement_triggers.fired.insert((trigger.oid, event)) {
             boxed(call_for_statement(execution, pipeline, (rules, place), event)).await?;
         }

@@ -15,7 +15,7 @@ use crate::{
     },
     error::{Error, Result},
     sql::expr::{
-        Comparison, Expr,
+        Comparison, Context, Expr,
         function::{Function, Volatility, is_strict},
         functions::{self, Call, Scratch},
     },
@@ -71,13 +71,14 @@ impl<'a> Evaluator<'a, '_> {
         if rows == 0 && function.runs_on_coordinator() {
             return Ok(Operand::Column(Cow::Owned(Column::new(data_type))));
         }
-        let constant = operands.iter().all(Operand::is_constant);
-        if !constant && let Some(done) = self.typed(function, operands, types, data_type) {
+        let (constant, changed) = (operands.iter().all(Operand::is_constant), self.context.with_changed_session());
+        let context = changed.as_deref().unwrap_or(self.context);
+        if !constant && let Some(done) = self.typed(function, operands, types, data_type, context) {
             fiber::charge(KERNEL_UNITS * rows + operands.iter().map(Operand::text_bytes).sum::<usize>());
             return done;
         }
         let scratch = Scratch::default();
-        let call = Call { function, types, result: data_type, context: self.context, scratch: &scratch };
+        let call = Call { function, types, result: data_type, context, scratch: &scratch };
         let mut values = vec![Value::Null; operands.len()];
         if constant && !changes_by_row(function) {
             gather(operands, 0, &mut values);
@@ -111,6 +112,7 @@ impl<'a> Evaluator<'a, '_> {
         operands: &[Operand<'_>],
         types: &[DataType],
         data_type: DataType,
+        context: &Context,
     ) -> Option<Result<Operand<'a>>> {
         let rows = self.batch.rows;
         let truth = match (function, operands) {
@@ -126,7 +128,7 @@ impl<'a> Evaluator<'a, '_> {
                 return concatenate(left, right, rows, self.meter);
             }
             _ if is_strict(function) => {
-                let column = kernel::run(function, operands, types, data_type, rows, self.context.zone())?;
+                let column = kernel::run(function, operands, types, data_type, rows, context.zone())?;
                 return Some(Ok(Operand::Column(Cow::Owned(column))));
             }
             _ => return None,

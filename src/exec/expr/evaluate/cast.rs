@@ -35,9 +35,11 @@ impl<'a> Evaluator<'a, '_> {
         if is_relabel(from, to) {
             return Ok(operand);
         }
+        let changed = self.context.with_changed_session();
+        let context = changed.as_deref().unwrap_or(self.context);
         match operand {
-            Operand::Constant(value) => Ok(Operand::Constant(convert(&value, from, to, explicit, self.context)?)),
-            Operand::Column(column) => match typed(&column, from, to, self.context) {
+            Operand::Constant(value) => Ok(Operand::Constant(convert(&value, from, to, explicit, context)?)),
+            Operand::Column(column) => match typed(&column, from, to, context) {
                 Some(data) => Ok(Operand::owned(data, column.nulls.clone())),
                 None => {
                     let mut converted = Column::with_capacity(to, column.len());
@@ -47,7 +49,7 @@ impl<'a> Evaluator<'a, '_> {
                             Value::Null => converted.push_null(),
                             value => {
                                 fiber::charge(reading_units(&value));
-                                let value = convert(&value, from, to, explicit, self.context)?;
+                                let value = convert(&value, from, to, explicit, context)?;
                                 bytes += outside_bytes(&value);
                                 self.meter.check(bytes)?;
                                 converted.push(value);

@@ -175,7 +175,6 @@ fn current_setting(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
-/// Leaves the change in the context. The coordinator applies it before the next host call or trigger, or after the statement.
 fn set_config(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [name, value, local] = arguments else { return Err(Error::internal("set_config wants three arguments")) };
     let Value::Text(name) = name else {

@@ -150,6 +150,7 @@ impl ReadSet {
         for query in self.inner.iter().take(inner) {
             query.append_to(&mut reads);
         }
+        reads.extend(Reread::with_first_settings(&reads));
         reads
     }
 

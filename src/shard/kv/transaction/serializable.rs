@@ -211,7 +211,8 @@ fn by_tablet(recorded: Recorded, catalog: &Catalog) -> Result<Checks> {
     };
     let is_checked = |table: &Table| !table.is_multi() && !recorded.whole.contains(&table.storage);
     let mut checks = Checks::new();
-    for (tablet, read) in &recorded.reads {
+    let first = Reread::with_first_settings(&recorded.reads);
+    for (tablet, read) in recorded.reads.iter().chain(&first) {
         for (table, brought) in read.brought().into_iter().filter(|(table, _)| is_checked(table)) {
             tablets_of(table.keyspace)
                 .for_each(|other| add_once(&mut checks.entry(other).or_default().0, brought.clone()));

@@ -37,6 +37,7 @@ impl Form for Context {
     fn write(&self, to: &mut Writer<'_>) {
         let Context {
             session,
+            has_fixed_settings: _,
             parameters,
             subplans,
             subplan_errors,
@@ -54,9 +55,9 @@ impl Form for Context {
             new_keyspaces,
             effects: _,
         } = self;
-        match to.needs().settings.then(|| self.changed_session()).flatten() {
-            Some(changed) => Arc::new(changed).write(to),
-            None => session.write(to),
+        match self.follows_changes() {
+            true => self.current_session().write(to),
+            false => session.write(to),
         }
         parameters.write(to);
         subplans.write(to);
@@ -76,6 +77,7 @@ impl Form for Context {
     fn read(from: &mut Reader<'_>) -> Result<Context> {
         Ok(Context {
             session: Form::read(from)?,
+            has_fixed_settings: false,
             parameters: Form::read(from)?,
             subplans: Form::read(from)?,
             subplan_errors: Form::read(from)?,

@@ -145,6 +145,7 @@ pub fn context(catalog: &Arc<Catalog>) -> Arc<Context> {
         memory_bytes_max: 1 << 30,
         work_memory_bytes: 1 << 20,
         temporary_bytes_max: u64::MAX,
+        has_fixed_settings: false,
         ..Context::default()
     })
 }

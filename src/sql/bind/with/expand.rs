@@ -72,7 +72,7 @@ pub(in crate::sql::bind) fn expand(
         expansion.facts[number].size = expansion.inline_within_limit(&mut plan)?;
         expansion.subplans[number].plan = plan;
         if let Some(cte) = cte {
-            expansion.decide(cte, with.setting_items.materialized.contains(&number))?;
+            expansion.decide(cte)?;
         }
     }
     if let Some(root) = root {
@@ -119,7 +119,7 @@ impl Expansion<'_> {
     }
 
     /// Materializes a WITH query if it must not be inlined.
-    fn decide(&mut self, cte: &Cte, is_hoisted: bool) -> Result<()> {
+    fn decide(&mut self, cte: &Cte) -> Result<()> {
         let Facts { uses, is_used_per_row, size } = self.facts[cte.number];
         let copied_nodes = self.copied_nodes.saturating_add(size.nodes.saturating_mul(uses.saturating_sub(1)));
         let copies_too_much = copied_nodes > limits::PLAN_COPIED_NODES_MAX;
@@ -130,7 +130,6 @@ impl Expansion<'_> {
         let is_materialized = cte.correlated_with.is_none()
             && (copies_too_much
                 || ((cte.is_volatile || cte.is_materialized) && (uses > 1 || is_used_per_row))
-                || (is_hoisted && uses > 0)
                 || (uses > 1 && cte.is_worth_sharing)
                 || (uses > 1 && size.relations.saturating_mul(uses) > limits::CTE_COPIED_RELATIONS_MAX)
                 || size.depth > limits::CTE_INLINED_DEPTH_MAX);
@@ -143,7 +142,6 @@ impl Expansion<'_> {
         let row = Expr::Row(columns(plan.types()));
         (subplan.plan, subplan.runs) = (plan.projected(vec![row]), SubplanRuns::Once);
         subplan.kind = SubplanKind::Rows;
-        subplan.is_volatile |= is_hoisted;
         Ok(())
     }
 

@@ -92,6 +92,7 @@ fn starting_from(join: &Join<'_>, outer: usize, known: &dyn Statistics) -> Optio
         slots: (first_slot..first_slot + read.len()).collect(),
         keys: read.iter().map(|&position| column(position, outer_types[position])).collect(),
         is_left: kind == JoinKind::Left,
+        is_gate: false,
         batching: Batching::Never,
     };
     Some(Choice { outer, inner: gathered(inner, None), lateral, cost })
