@@ -146,3 +146,23 @@ impl Catalog {
         self.tables_changed_since(base).into_iter().filter_map(|id| base.table(id)).filter(is_retired).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The fields of a row of release 0.3, without the length of their map.
+    const FIELDS: &[u8] = b"\xa5table\x85\xa8database\x01\xa6schema\xa1s\xa5table\x8c\xa2id\x02\xa6schema\x03\xa4name\xa1t\
+        \xa8keyspace\x04\xa7storage\x05\xa7version\x06\xa7columns\x90\xabprimary_key\xc0\xa7indexes\x90\xaanext_index\x01\
+        \xb1partition_columns\xc0\xa6engine\xa3Lsm\xa6labels\x80\xa6fields\x80\xa7written\x90";
+
+    #[test]
+    fn the_switch_is_a_named_field_that_older_rows_lack() {
+        let old = RetiredStorage::decode(&[&b"\x82"[..], FIELDS].concat()).unwrap();
+        assert_eq!(old.has_switched, None);
+        let new = RetiredStorage { has_switched: Some(true), ..old };
+        let row = [&b"\x83"[..], FIELDS, &b"\xachas_switched\xc3"[..]].concat();
+        assert_eq!(RetiredStorage::decode(&row).unwrap(), new);
+        assert_eq!(new.encode().unwrap(), row);
+    }
+}

@@ -45,6 +45,19 @@ impl Operation {
 
 #[cfg(test)]
 mod tests {
+    use super::Freshness;
+    use prost::Message;
+
+    #[test]
+    fn the_scope_of_a_catch_up_is_in_fields_that_older_releases_skip() {
+        let unscoped = Freshness { others: 2, ..Freshness::default() };
+        let scoped = Freshness { storage: 7, keyspace: 9, ..unscoped.clone() };
+        for (freshness, bytes) in [(unscoped, &b"\x08\x02"[..]), (scoped, &b"\x08\x02\x18\x07\x20\x09"[..])] {
+            assert_eq!(freshness.encode_to_vec(), bytes);
+            assert_eq!(Freshness::decode(bytes).unwrap(), freshness);
+        }
+    }
+
     #[test]
     fn the_generated_code_is_current() {
         let root = crate::base::golden::repository();
