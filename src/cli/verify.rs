@@ -31,7 +31,7 @@ Examples:
 To repair:
   missing entry, stray entry, wrong entry    REINDEX INDEX name
   unique                                     change or delete all but one of the rows, then REINDEX
-  not null, check, foreign key, bad row      change or delete the row
+  not null, check, foreign key, bad row      change or delete the row; for a generated column, SET it to DEFAULT
   replica                                    if it lacks a write: POST /cluster/actions/anti_entropy; else replace its node
 
 Exit status 0: all is consistent. 1: faults were found, or the command failed. 3: no faults were found, but something could not be \
