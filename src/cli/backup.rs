@@ -2,7 +2,7 @@
 
 use super::{
     complain,
-    door::Door,
+    door::{Door, show_warning},
     http,
     progress::{bytes, with_bar},
     say, show, table,
@@ -95,13 +95,6 @@ impl Backup {
         warn_of_damage(&made.damage);
         show(&render(&made));
         Ok(())
-    }
-}
-
-/// Prints the warning in a node's answer, as for a past time at which the clocks were wrong.
-fn show_warning(answer: &serde_json::Value) {
-    if let Some(message) = answer["warning"].as_str() {
-        complain(&say("warning", &Error::new(SqlState::WARNING, message.to_owned())));
     }
 }
 

@@ -1,9 +1,11 @@
 //! The node that a command speaks to.
 
 use super::{
+    complain,
     endpoint::{Endpoint, Login},
     http,
     login::{LoginArgs, read_secret},
+    say,
 };
 use crate::{
     Error, Result,
@@ -117,4 +119,11 @@ pub fn jobs(answer: &Value) -> String {
     let word = |job: &Value, name: &str| job[name].as_str().unwrap_or_default().to_string();
     let jobs = answer["jobs"].as_array().into_iter().flatten();
     jobs.map(|job| format!("{}: {}\n", word(job, "job"), word(job, "state"))).collect()
+}
+
+/// Prints the warning in a node's answer, if it has one.
+pub fn show_warning(answer: &Value) {
+    if let Some(message) = answer["warning"].as_str() {
+        complain(&say("warning", &Error::new(SqlState::WARNING, message.to_owned())));
+    }
 }

@@ -1,7 +1,7 @@
 //! `distdb node`: lists the nodes of a cluster, and removes or replaces one.
 
 use super::{
-    door::{Door, jobs},
+    door::{Door, jobs, show_warning},
     http, show,
     status::plain,
     table,
@@ -60,7 +60,9 @@ impl Node {
         match self.command {
             Command::List { json: true, door } => show(&format!("{}\n", Value::from(list(door)?))),
             Command::List { json: false, door } => show(&render(&list(door)?)),
-            Command::Remove { name, door } => show(&jobs(&door.command("/cluster/remove", &[("node", &name)])?)),
+            Command::Remove { name, door } => {
+                show(&jobs(&door.command("/cluster/remove", &[("node", &name)]).inspect(show_warning)?));
+            }
             Command::Replace { name, door } => {
                 let jobs = jobs(&door.command("/cluster/replace", &[("node", &name)])?);
                 show(&format!(

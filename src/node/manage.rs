@@ -12,6 +12,7 @@ use crate::{
     cluster::{self, Change, Place, Seat, Topology},
     coordinator::NodeInfo,
     error::{Error, Result},
+    kv::history,
     rpc::{Status, calls},
     server::http::{Command, LocalFuture},
     shard::Shard,
@@ -216,8 +217,12 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
                 Ok(json!({ "token": token }))
             }
             Command::RemoveNode { node } => {
-                let after = shard.control().change_topology(Change::Leave { name: node }).await?;
-                Ok(json!({ "jobs": cluster::jobs(&after) }))
+                let after = shard.control().change_topology(Change::Leave { name: node.clone() }).await?;
+                let mut answer = json!({ "jobs": cluster::jobs(&after) });
+                if let Some(warning) = history::removal_warning(shard.kv(), &after, &node) {
+                    answer["warning"] = warning.into();
+                }
+                Ok(answer)
             }
             Command::ReplaceNode { node } => {
                 let after = shard.control().change_topology(Change::Replace { name: node, until }).await?;

@@ -183,6 +183,13 @@ impl Topology {
         unused.map(|(id, _)| *id).collect()
     }
 
+    /// Whether a tablet may hold history, and lacks its majority if the leaving nodes that pass a test never answer again.
+    pub fn loses_history_with(&self, id: TabletId, is_dead: impl Fn(NodeId) -> bool) -> bool {
+        let is_gone = |node: NodeId| self.members.get(&node).is_none_or(|member| member.is_leaving) && is_dead(node);
+        let is_stuck = |it: &Tablet| it.mode == Mode::Raft && !it.is_available(|place| !is_gone(place.seat.node));
+        self.settings.history().is_some() && self.tablets.get(&id).is_some_and(is_stuck)
+    }
+
     /// The tablets that no keyspace can need: those of unused pools, and those anchored on a node that is gone.
     pub fn removable(&self, is_used: impl Fn(Pool) -> bool) -> Vec<TabletId> {
         let is_spare =

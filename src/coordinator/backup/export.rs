@@ -23,7 +23,6 @@ use crate::{
         time::Timestamp,
     },
     catalog::{self, Catalog, Keyspace, Sequence, SequenceValue, Table, past::PastCatalog},
-    cluster::Topology,
     coordinator::execution::sequences::{value_at, value_for_backup},
     error::{Error, Result},
     kv::{
@@ -86,6 +85,7 @@ pub struct Export {
     /// The snapshot stays open for as long as its view is read.
     _snapshot: Snapshot,
     view: ReadView,
+    is_past: bool,
     catalog: Catalog,
     parts: Vec<Part>,
     leaders: Vec<Replicated>,
@@ -124,7 +124,7 @@ impl Export {
             let timestamp = snapshot.timestamp();
             let (mut catalog, mut catalog_rows) = read_catalog(kv, timestamp).await?;
             let mut skipped = match &past {
-                Some(past) => tables_without_history(past, &router.topology(), &options)?,
+                Some(past) => tables_without_history(kv, past, &options)?,
                 None => BTreeSet::new(),
             };
             if options.skips_unavailable {
@@ -156,6 +156,7 @@ impl Export {
                     shard,
                     _snapshot: snapshot,
                     view,
+                    is_past: past.is_some(),
                     catalog,
                     parts,
                     leaders,
@@ -251,8 +252,12 @@ impl Export {
     async fn read_versions(&self, merge: &mut Merge) -> Result<()> {
         let requests = merge.requests();
         let reads = requests.iter().map(|request| Box::pin(self.read_at_snapshot(&merge.keyspace, request)));
-        let pages = try_join_all(reads.collect()).await?;
-        merge.supply(&requests, pages);
+        let pages = try_join_all(reads.collect()).await;
+        if pages.is_err() && self.is_past {
+            // The node may not have been missed yet when the backup began.
+            history::check_reachable(self.shard.kv(), &merge.table, &merge.keyspace)?;
+        }
+        merge.supply(&requests, pages?);
         Ok(())
     }
 
@@ -323,14 +328,14 @@ async fn read_catalog(kv: &Kv, snapshot: Timestamp) -> Result<(Catalog, Vec<u8>)
 }
 
 /// The tables whose rows of a past time are unknown. Fails for the first of them, unless they may be skipped.
-fn tables_without_history(
-    past: &PastCatalog,
-    topology: &Topology,
-    options: &ExportOptions,
-) -> Result<BTreeSet<TableId>> {
-    let mut found = BTreeSet::new();
+fn tables_without_history(kv: &Kv, past: &PastCatalog, options: &ExportOptions) -> Result<BTreeSet<TableId>> {
+    let (topology, mut found) = (kv.router().topology(), BTreeSet::new());
     for table in past.catalog.tables_to_back_up() {
-        match past.keyspace_of(table).and_then(|keyspace| history::check_kept(topology, past.time, table, keyspace)) {
+        let checked = past.keyspace_of(table).and_then(|keyspace| {
+            history::check_kept(&topology, past.time, table, keyspace)?;
+            history::check_reachable(kv, table, keyspace)
+        });
+        match checked {
             Ok(()) => {}
             Err(_) if options.skips_unavailable => found.extend([table.id]),
             Err(error) => return Err(error.with_hint("--skip-unavailable saves such tables without their rows.")),

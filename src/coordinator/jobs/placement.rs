@@ -12,7 +12,7 @@ use crate::{
     cluster::{Change, Member, Mode, Pool, Topology},
     coordinator::state::shared::Core,
     error::Result,
-    kv::history::UnusedTablets,
+    kv::history::{self, UnusedTablets},
     rpc::calls,
 };
 use std::{
@@ -196,6 +196,7 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>, unused: &mut
         // The commit fails a CREATE TABLE that claimed a pool before this topology, and the count one that claims it later.
         let tablets = change_catalog(core, |catalog| Ok(removable(catalog))).await?;
         *unused_since = None;
+        history::log_loss(core.shard.kv(), &topology, &tablets);
         control.change_topology(Change::RemoveTablets { tablets, claims: topology.claims() }).await?;
     }
     Ok(false)

@@ -44,6 +44,8 @@ struct LastHeartbeat {
     at: Duration,
     /// Those that the node supports; `None` if no heartbeat has arrived.
     features: Option<Features>,
+    /// An operator has removed the node while it was silent.
+    is_given_up: bool,
 }
 
 impl Heartbeats {
@@ -59,7 +61,7 @@ impl Heartbeats {
     }
 
     pub fn record(&self, node: NodeId, now: Duration, features: Features) {
-        self.last.borrow_mut().insert(node, LastHeartbeat { at: now, features: Some(features) });
+        self.last.borrow_mut().insert(node, LastHeartbeat { at: now, features: Some(features), is_given_up: false });
     }
 
     /// Records another sign of life, which says nothing of the node's features.
@@ -69,7 +71,19 @@ impl Heartbeats {
 
     /// How long a node has been silent, counted from the start of this leadership at the earliest.
     pub fn silence_of(&self, node: NodeId, now: Duration) -> Duration {
-        now.saturating_sub(self.last.borrow_mut().entry(node).or_insert(LastHeartbeat { at: now, features: None }).at)
+        let missed = LastHeartbeat { at: now, features: None, is_given_up: false };
+        now.saturating_sub(self.last.borrow_mut().entry(node).or_insert(missed).at)
+    }
+
+    /// Notes an operator's removal of a node. If the node is silent, it counts as dead until its next heartbeat.
+    pub fn note_removal(&self, node: NodeId, now: Duration) {
+        let is_silent = self.silence_of(node, now) >= SILENT;
+        self.last.borrow_mut().entry(node).and_modify(|last| last.is_given_up = is_silent);
+    }
+
+    /// Whether a node was removed while it was silent, or has been silent for `replace_after`.
+    pub fn is_dead(&self, node: NodeId, now: Duration, replace_after: Duration) -> bool {
+        self.silence_of(node, now) >= replace_after || self.last.borrow().get(&node).is_some_and(|it| it.is_given_up)
     }
 
     /// The features of a node that is known to be alive.

@@ -300,6 +300,13 @@ impl Control {
         (!heartbeats.expects_some(&topology, own, now)).then(|| heartbeats.silent(&topology, own, now))
     }
 
+    /// Whether a node is not expected back, unlike one that restarts. Only the leader of the system tablet knows.
+    pub fn is_dead(&self, node: NodeId) -> bool {
+        let (heartbeats, now) = (&self.0.topology.heartbeats, self.0.router.env().now());
+        let network = self.0.router.network();
+        network.is_some_and(|it| it.misses(node) && heartbeats.is_dead(node, now, placement::replace_after(it)))
+    }
+
     /// How a node answers pings, if it ever has. Only the first core knows.
     pub fn pulse(&self, node: NodeId) -> Option<Pulse> {
         self.0.pings.pulse(node, self.0.router.env().now())

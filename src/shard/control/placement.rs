@@ -208,7 +208,7 @@ async fn tend_multi(store: &TopologyStore, replicas: &Replicas, id: TabletId, ta
 }
 
 /// The silence after which a node counts as dead.
-fn replace_after(network: &Network) -> Duration {
+pub(super) fn replace_after(network: &Network) -> Duration {
     network.topology().settings.replace_after.map_or(network.options.replace_after, Duration::from_secs)
 }
 

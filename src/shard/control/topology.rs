@@ -177,6 +177,7 @@ impl TopologyStore {
                 && let Some((node, _)) = before.member(name)
             {
                 removal::await_hints(self, node, name).await?;
+                self.heartbeats.note_removal(node, env.now());
             }
             let row = encoding::to_row(&after)?;
             let write = Write { key: row_key(), kind: WriteKind::Put(row) };

@@ -12,7 +12,12 @@ use distdb::{
     base::{system_time::show, time::Timestamp},
     cluster::{Change, Settings, jobs},
     coordinator::ExportOptions,
-    node::{client::run_script, manage::check_majorities},
+    node::{
+        backup::Holds,
+        client::run_script,
+        manage::{self, check_majorities},
+    },
+    server::http::Command,
     txn::Broken,
 };
 use std::{cell::RefCell, collections::BTreeSet};
@@ -381,9 +386,20 @@ async fn is_safe_to_stop(machine: &Machine) -> bool {
     machine.door(0).expect("it serves").coordinator.monitor().safe_to_stop().await.safe_to_stop
 }
 
-async fn remove_last_node(scenario: &Scenario) {
+/// Begins the removal of n4, which has the only replica of some history.
+async fn remove_last_node(Scenario { machines, .. }: &Scenario) {
+    let (first, command) = (&machines.all[0], Command::RemoveNode { node: "n4".into() });
+    let answer = manage::run(&shard(first), &Holds::new(&machines.config(first)), command).await.unwrap();
+    assert!(answer["warning"].as_str().is_some_and(|it| it.contains("cannot move without node n4")), "{answer}");
+}
+
+async fn set_replace_after(scenario: &Scenario, seconds: u64) {
+    let change = Change::Set { name: "replace_after".into(), value: Some(seconds) };
+    shard(&scenario.machines.all[0]).control().change_topology(change).await.unwrap();
+}
+
+async fn await_removal(scenario: &Scenario) {
     let (first, until) = (shard(&scenario.machines.all[0]), scenario.env.now() + HEALED_MAX);
-    first.control().change_topology(Change::Leave { name: "n4".into() }).await.unwrap();
     while first.control().topology().member("n4").is_some() {
         assert!(scenario.env.now() < until, "{:#?}", jobs(&first.control().topology()));
         pass(&scenario.env, 1).await;
@@ -391,12 +407,30 @@ async fn remove_last_node(scenario: &Scenario) {
 }
 
 #[test]
-fn a_node_leaves_in_spite_of_history_which_stays_readable() {
+fn history_stays_readable_when_a_node_leaves_and_restarts_meanwhile() {
     with_table_of(small_plan(1, 4), |scenario| async move {
         let mark = leave_unused_tablets(&scenario).await;
+        set_replace_after(&scenario, 3600).await;
         remove_last_node(&scenario).await;
         scenario.machines.stop(&scenario.machines.all[3], true);
+        pass(&scenario.env, 40).await;
+        scenario.machines.start(&scenario.machines.all[3]).expect("it starts");
+        await_removal(&scenario).await;
+        scenario.machines.stop(&scenario.machines.all[3], true);
         assert_eq!([count_at(&scenario, "one", mark).await, count_at(&scenario, "four", mark).await], [Ok(50), Ok(50)]);
+    });
+}
+
+#[test]
+fn a_removal_ends_without_the_history_of_a_node_that_dies_meanwhile() {
+    with_table_of(small_plan(1, 4), |scenario| async move {
+        let mark = leave_unused_tablets(&scenario).await;
+        set_replace_after(&scenario, 5).await;
+        remove_last_node(&scenario).await;
+        scenario.machines.stop(&scenario.machines.all[3], true);
+        pass(&scenario.env, 40).await;
+        assert!(count_at(&scenario, "one", mark).await.is_err_and(|why| why.contains("was removed")));
+        await_removal(&scenario).await;
     });
 }
 
@@ -404,8 +438,7 @@ fn a_node_leaves_in_spite_of_history_which_stays_readable() {
 fn history_on_a_dead_node_holds_up_neither_readiness_nor_jobs() {
     with_table_of(small_plan(1, 4), |scenario| async move {
         let (mark, all) = (leave_unused_tablets(&scenario).await, &scenario.machines.all);
-        let soon = Change::Set { name: "replace_after".into(), value: Some(10) };
-        shard(&all[0]).control().change_topology(soon).await.unwrap();
+        set_replace_after(&scenario, 10).await;
         scenario.machines.stop(&all[3], true);
         let refusal = count_at(&scenario, "one", mark).await.unwrap_err();
         assert!(refusal.contains("72000") && refusal.contains("reached: n4"), "{refusal}");
@@ -416,7 +449,14 @@ fn history_on_a_dead_node_holds_up_neither_readiness_nor_jobs() {
         }
         let recent = insert_and_mark(&scenario, 2, 0).await;
         assert_eq!(count_with_warnings(&all[0], recent).await, (2, Vec::new()));
+        let door = all[0].door(0).expect("it serves");
+        let options = ExportOptions { skips_unavailable: false, as_of_micros: Some(mark) };
+        let backup = door.env.clone().spawn(TaskClass::Query, export_with(door, options)).await.expect("it runs");
+        let refusal = backup.map(drop).unwrap_err();
+        assert!(refusal.state().as_str() == "72000" && refusal.message().contains("reached: n4"), "{refusal:?}");
+        set_replace_after(&scenario, 3600).await;
         remove_last_node(&scenario).await;
+        await_removal(&scenario).await;
         assert!(count_at(&scenario, "one", mark).await.is_err_and(|why| why.contains("was removed")));
         assert_eq!(count_at(&scenario, "four", mark).await, Ok(50));
     });

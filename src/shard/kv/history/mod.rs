@@ -186,16 +186,33 @@ impl UnusedTablets {
     /// operator has removed. These cannot move, and would hold up that removal for the whole window.
     pub fn without_history(&mut self, kv: &Kv, mut unused: Vec<TabletId>) -> Vec<TabletId> {
         let (clock, topology) = (kv.router().tablets().clock(), kv.router().topology());
-        let may_return = |place: &Place| {
-            let node = place.seat.node;
-            !kv.control().misses(node) || topology.members.get(&node).is_some_and(|member| !member.is_leaving)
-        };
         self.0.retain(|tablet, _| unused.contains(tablet));
         unused.retain(|tablet| {
             let since = *self.0.entry(*tablet).or_insert_with(|| clock.now());
             since < clock.shared().history().get()
-                || topology.tablets.get(tablet).is_some_and(|it| it.mode != Mode::Raft || !it.is_available(may_return))
+                || topology.pool_of(*tablet).mode != Mode::Raft
+                || topology.loses_history_with(*tablet, |node| kv.control().is_dead(node))
         });
         unused
     }
+}
+
+/// Logs the history that goes with unused tablets which are about to be removed.
+pub fn log_loss(kv: &Kv, topology: &Topology, removed: &[TabletId]) {
+    for tablet in removed.iter().filter(|id| topology.loses_history_with(**id, |node| kv.control().is_dead(node))) {
+        tracing::warn!(%tablet, "deleting an unused tablet with its history: it needs a removed node that is down");
+    }
+}
+
+/// The warning for an operator who has removed a node, if history lies in unused tablets that cannot move without leaving nodes.
+pub fn removal_warning(kv: &Kv, topology: &Topology, name: &str) -> Option<String> {
+    let unused = topology.unused_tablets(&kv.router().catalog().tablets());
+    let (node, _) = topology.member(name)?;
+    let mut own = unused.into_iter().filter(|id| topology.places(*id).any(|place| place.seat.node == node));
+    own.any(|id| topology.loses_history_with(id, |_| true)).then(|| {
+        format!(
+            "the history of dropped tables, or from before a change of replication, cannot move without node {name}. \
+            It is deleted if the node is down now, or stays down for replace-after before it has left"
+        )
+    })
 }
