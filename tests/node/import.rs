@@ -354,6 +354,8 @@ fn rows_between_stray_quotes_are_not_joined_without_a_flag() {
     let films = "id\ttitle\tyear\n1\t\"Open\t1992\n2\tBetween\t\n3\tInch 12\"\t1994\n";
     assert!(load("--quotes", films).contains("imported 1 row "));
     let with_commas = films.replace('\t', ",").replace('\n', "\r\n");
+    assert!(load("--format csv", &with_commas).contains("imported 1 row "));
+    assert!(load("", "a,b\nk,\"l\nm,n\"\nx,\"y\nu,v\nz,w\"\n").contains("line 4: this could be"));
     for data in [films, with_commas.as_str(), "a|b\nx|\"y\nz|w\"\nu|v\n", "a,b,c\n\"x,y,z\nu,v\",w\nk,l,m\n"] {
         let told = load("", data);
         assert!(told.contains("line 2: this could be") && told.contains("--no-quotes"), "{data}: {told}");
@@ -365,6 +367,11 @@ fn rows_between_stray_quotes_are_not_joined_without_a_flag() {
         "name,address\nAnn,\"1 Main St\nSalem, OR\"\nBo,x\n",
         "a,b\nx,\"y\nz,w\"\nu,\"v,v\"\n",
         "note\n\"one\ntwo\"\nx\n",
+        "\"my\nnote\"\none\ntwo\n",
+        "address,name\n\"Flat 2,\n1 Main St,\nSalem\",Ann\nx,Bo\n",
+        "name,address\nAnn,\"1 Main St\nSalem,OR\"\nBo,x\n",
+        "name,doc\nk,\"{\"\"a\"\":1\n,\"\"b\"\":2\n,\"\"c\"\":3}\"\nl,x\n",
+        "\"id\",\"note\"\n1,\"price\n1,000\"\n2,\"x\"\n",
     ] {
         assert!(load("", data).contains("imported 2 rows"), "{data}");
     }

@@ -9,13 +9,13 @@ use super::{
     convert::is_missing_word,
     header::is_value,
     layout::Layout,
-    options::Options,
+    options::{Format, Options},
     record::{Record, Syntax},
     table::Kind,
 };
 use crate::{Error, Result};
 
-/// Suspects that are kept until the types of the columns are known. They differ in their `text_fields`.
+/// Suspects that are kept until the types of the columns are known. Each has other `text_fields` or more lines than those before it.
 const SUSPECTS_MAX: usize = 1000;
 
 struct Suspect {
@@ -30,14 +30,15 @@ pub struct QuoteCheck<'a> {
     layout: &'a Layout,
     delimiter: char,
     suspects: Vec<Suspect>,
-    /// Some row is complete only if its quotes are meant, or has all its fields in quotes.
+    /// Some row is complete only if its quotes are meant, has all its fields in quotes, or has a doubled quote in a quoted field.
     are_quotes_meant: bool,
 }
 
 impl<'a> QuoteCheck<'a> {
     /// `None` if the format or a flag has decided.
     pub fn new(layout: &'a Layout, options: &Options) -> Option<QuoteCheck<'a>> {
-        let delimiter = layout.delimiter_with_quotes().filter(|_| !options.quotes)?;
+        let is_decided = options.quotes || options.format == Some(Format::Csv);
+        let delimiter = layout.delimiter_with_quotes().filter(|_| !is_decided)?;
         Some(QuoteCheck { layout, delimiter, suspects: Vec::new(), are_quotes_meant: false })
     }
 
@@ -52,10 +53,14 @@ impl<'a> QuoteCheck<'a> {
             // The quotes are in different columns.
             return suspect.map_or(Ok(()), |suspect| Err(suspect.error()));
         }
-        self.are_quotes_meant = self.are_quotes_meant || quoted == record.fields.len() || !self.has_whole_lines(text);
+        let mut fields = (0..record.fields.len()).map(|position| record.field(position));
+        self.are_quotes_meant = self.are_quotes_meant
+            || quoted == record.fields.len()
+            || fields.any(|field| field.syntax == Syntax::Quoted && field.text.contains('"'))
+            || !self.has_whole_lines(text);
         if let Some(suspect) = suspect
             && self.suspects.len() < SUSPECTS_MAX
-            && self.suspects.iter().all(|other| other.text_fields != suspect.text_fields)
+            && self.suspects.iter().all(|other| other.text_fields != suspect.text_fields || other.lines < suspect.lines)
         {
             self.suspects.push(suspect);
         }
@@ -68,7 +73,11 @@ impl<'a> QuoteCheck<'a> {
         let suspects = || of_header.iter().chain(&self.suspects);
         let typed = || columns.iter().filter(|it| matches!(it.kind, Some(Kind::Integer | Kind::Number | Kind::Date)));
         let fits = |suspect: &&Suspect| typed().all(|column| suspect.text_fields.get(column.field) != Some(&true));
-        if let Some(suspect) = suspects().find(fits).filter(|_| !self.are_quotes_meant) {
+        // Text often has commas, so two lines of it match the number of columns by chance.
+        let lines_min = if self.delimiter == ',' && typed().next().is_none() { 3 } else { 2 };
+        let is_quoted = |name: &str| name.strip_prefix('"').is_some_and(|rest| rest.ends_with('"'));
+        let are_quotes_meant = self.are_quotes_meant || header.split(self.delimiter).map(str::trim).all(is_quoted);
+        if !are_quotes_meant && let Some(suspect) = suspects().filter(|it| it.lines >= lines_min).find(fits) {
             return Err(suspect.error());
         }
         if let Some(Suspect { line, lines, .. }) = suspects().next() {
@@ -83,9 +92,10 @@ impl<'a> QuoteCheck<'a> {
         lines_of(text).all(|line| self.layout.takes_fields(line.split(self.delimiter).count()))
     }
 
-    /// Whether a space follows the separators inside the quotes but not the others, as in an address.
+    /// Whether a space or a line break follows the separators inside the quotes but not the others, as in an address.
     fn quotes_prose(&self, text: &str) -> bool {
-        let is_spaced = |part: &str| part.split(self.delimiter).skip(1).all(|rest| rest.starts_with(' '));
+        let gaps: &[char] = if matches!(self.delimiter, ',' | ';') { &[' ', '\r', '\n'] } else { &[' '] };
+        let is_spaced = |part: &str| part.split(self.delimiter).skip(1).all(|rest| rest.starts_with(gaps));
         text.split('"').skip(1).step_by(2).all(is_spaced) && !is_spaced(text)
     }
 
