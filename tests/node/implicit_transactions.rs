@@ -198,8 +198,12 @@ fn check_early_commits(node: &Node) {
         assert!(query(socket, &format!("SET app.tenant = 3; {second}; SELECT 1 / 0")).ends_with("22012"));
         assert_eq!(query(socket, show), "1", "{second}");
     }
-    assert!(query(socket, &format!("LISTEN early; {index}; SELECT 1 / 0")).ends_with("22012"));
-    assert_eq!(query(socket, "SELECT count(*) FROM pg_listening_channels()"), "0");
+    for work in [index, multi("m3").as_str()] {
+        assert!(query(socket, &format!("LISTEN early; {work}; SELECT 1 / 0")).ends_with("22012"));
+        assert_eq!(query(socket, "SELECT count(*) FROM pg_listening_channels()"), "0", "{work}");
+    }
+    query(socket, &format!("LISTEN early; {}", multi("m4")));
+    assert_eq!(query(socket, "SELECT pg_listening_channels()"), "early");
 }
 
 fn check_clock(node: &Node) {

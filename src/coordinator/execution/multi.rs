@@ -70,9 +70,12 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
         let message = format!("multi-leader table \"{}\" was changed in this transaction", changed.name);
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("COMMIT before you use its rows."));
     }
+    // Listeners must not hear of the statements before these have run.
+    let actions = std::mem::take(&mut connection.open_transaction().pending.actions);
     connection.hold_settings();
     let committed = connection.commit().await;
     connection.resume_transaction();
+    connection.open_transaction().pending.actions = actions;
     committed.map(|()| true)
 }
 
