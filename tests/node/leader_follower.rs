@@ -102,6 +102,9 @@ fn paused_followers_are_stale_but_respect_tokens(nodes: &[Node]) {
         assert_eq!(rows(&mut reader(node, ""), query), ["one"], "{query}");
         assert_eq!(rows(&mut reader(node, &token), query), ["eins"], "{query}");
         assert_eq!(rows(&mut node.connect(), query), ["eins"], "{query}");
+        let script = format!("SET distdb.read_from = 'any'; {query}");
+        assert_eq!(rows(&mut node.connect(), &script), ["one"], "{query}");
+        assert_eq!(rows(&mut node.connect(), &format!("{script}; {query}")), ["eins", "eins"], "{query}");
     }
     assert_eq!(rows(&mut reader(node, &after_copy), "SELECT v FROM t WHERE k = 9"), ["nine"]);
     assert!(replicas(&mut writer, "t", "node, state, lag > 0").contains(&format!("{name}|behind|t")));

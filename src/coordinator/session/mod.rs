@@ -111,6 +111,10 @@ pub struct Session {
     in_block: bool,
     /// No statement follows it in its batch, so an implicit transaction commits with it.
     last_in_batch: bool,
+    /// How many statements of the simple query have begun.
+    begun_in_script: usize,
+    /// See [`Entry::ends_script`].
+    ends_script: bool,
 }
 
 impl Session {
@@ -135,6 +139,8 @@ impl Session {
             timer: Timer::default(),
             in_block: false,
             last_in_batch: false,
+            begun_in_script: 0,
+            ends_script: false,
             connection,
         }
     }
@@ -152,7 +158,7 @@ impl Session {
     /// How the statement that starts is to be admitted.
     #[inline]
     fn entry(&self, clock: Clock) -> Entry {
-        Entry { is_last: self.last_in_batch, clock }
+        Entry { is_last: self.last_in_batch, ends_script: self.ends_script, clock }
     }
 
     /// The memory that a text needs until it has run, once it is there.
@@ -287,6 +293,7 @@ impl Session {
     pub async fn parse_script(&mut self, text: &str) -> Result<Script> {
         self.begin_running()?;
         self.timed_since_parse = true;
+        self.begun_in_script = 0;
         match planning::cached_script(self, text) {
             Some(script) => Ok(script),
             None => self.connection.preemptible().run(|| Script::new(text)).await,
@@ -315,6 +322,8 @@ impl Session {
         self.portals.remove("");
         self.begin_deferred_portal("").await?;
         self.last_in_batch = statements_in_script == 1;
+        self.begun_in_script += 1;
+        self.ends_script = self.begun_in_script == statements_in_script;
         self.in_block = !self.last_in_batch || self.connection.transaction.is_some();
         let prepared = Rc::new(planning::prepare_simple(self, parsed, statements_in_script == 1).await?);
         if !prepared.parameters().is_empty() {
@@ -471,7 +480,7 @@ impl Session {
         let prepared = self.portals.get(portal).ok_or_else(|| no_portal(portal))?.prepared.clone();
         self.check_not_failed(prepared.parsed())?;
         self.begin_running()?;
-        self.in_block = self.connection.transaction.is_some();
+        (self.in_block, self.ends_script) = (self.connection.transaction.is_some(), false);
         if self.deferred_portal.take_if(|deferred| *deferred == *portal).is_none() {
             let last_in_batch = self.last_in_batch;
             self.begin_deferred_portal(portal).await?;

@@ -76,7 +76,7 @@ pub(super) async fn use_closed(
 }
 
 /// Precedes every statement: checks the session's token against its leader-follower tables, and records their use in it.
-pub(super) async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Result<()> {
+pub(super) async fn admit(execution: &mut Execution<'_>, statement: &Statement, is_last: bool) -> Result<()> {
     let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
     if !kv.router().has_other_nodes() {
         return Ok(());
@@ -96,7 +96,8 @@ pub(super) async fn admit(execution: &mut Execution<'_>, statement: &Statement) 
     }
     // No other statement of the transaction may have to agree with what it reads, or act on that.
     let reads_followers = connection.settings.consistency().read_from_any
-        && execution.state.admission.ends_transaction
+        && is_last
+        && !connection.is_in_block()
         && connection.kv().is_none_or(|open| open.snapshot().is_none() && open.participants().is_empty())
         && statement.subplans.is_empty()
         && match &statement.body {

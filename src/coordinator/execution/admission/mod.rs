@@ -42,14 +42,16 @@ impl Deref for Admitted {
 /// What the caller of [`admit`] knows of a statement.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry {
-    /// No statement follows it before the Sync, or in its simple query.
+    /// No statement follows it before the Sync, or it is a whole simple query.
     pub is_last: bool,
+    /// It is the last statement of a simple query. One of several statements commits in a step of its own.
+    pub ends_script: bool,
     pub clock: Clock,
 }
 
 impl Entry {
     /// For a nested statement or the query of a cursor, after which the transaction goes on.
-    pub const INNER: Entry = Entry { is_last: false, clock: Clock::AsNeeded };
+    pub const INNER: Entry = Entry { is_last: false, ends_script: false, clock: Clock::AsNeeded };
 }
 
 /// How far [`admit`] brings the node's clock up to date.
@@ -160,7 +162,7 @@ pub async fn admit(
     (admission.skips_oracle, admission.reads_followers, admission.closed) = (false, false, None);
     let statement = match unchanged_plan(execution, plan, entry.clock) {
         Some(statement) => statement,
-        None => current_plan(execution, plan, values, entry.clock).await?,
+        None => current_plan(execution, plan, values, entry).await?,
     };
     if !entry.is_last && !matches!(statement.body, Body::Utility(Utility::Empty)) {
         // Before the statement gets its context, so that `now()` is the same in those that follow.
@@ -174,7 +176,7 @@ async fn current_plan(
     execution: &mut Execution<'_>,
     plan: &CachedPlan,
     values: &[Value],
-    clock: Clock,
+    Entry { is_last, ends_script, clock }: Entry,
 ) -> Result<Arc<Statement>> {
     let mut statement = visible_plan(execution, plan).await?;
     if clock == Clock::Optimistic && may_skip_oracle(execution, &statement) {
@@ -202,7 +204,7 @@ async fn current_plan(
                 && execution.connection.has_same_tables(&statement)
                 && boxed(execution.connection.authorize(&statement)).await.is_ok()
         {
-            followers::admit(execution, &statement).await?;
+            followers::admit(execution, &statement, is_last || ends_script).await?;
             return Ok(statement);
         }
         // The clock must follow the new catalog, or the snapshot could miss rows that came with a new table.
