@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [byte-keys] [empty-gin] [old-keys] [corrected-keys] [gin] [text-search] [locks] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [text-search] [locks] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -188,6 +188,17 @@ def fill_old_keys(node: Node) -> list[str]:
         INSERT INTO word VALUES (0, 'ı1');
         CREATE UNIQUE INDEX by_lower ON word (lower(t)) INCLUDE (n); ANALYZE;""")
     return ["SELECT id FROM item WHERE third(price) = 300", "SELECT 'a' < 'A' COLLATE danish"]
+
+
+def fill_old_patterns(node: Node) -> list[str]:
+    """A predicate whose result changes, and text search without unaccent. Only release 4e918e08 makes this fixture."""
+    node.sql("""
+        CREATE EXTENSION citext;
+        CREATE TABLE rule (id int PRIMARY KEY, name citext, pattern text COLLATE "de-x-icu", body text);
+        INSERT INTO rule SELECT g, 'Ä' || g, 'ä1', 'w' || g FROM generate_series(1, 600) g;
+        CREATE UNIQUE INDEX by_match ON rule (body) WHERE name LIKE pattern;
+        CREATE INDEX by_words ON rule USING gin (to_tsvector('english', body)); ANALYZE;""")
+    return ["SELECT id FROM rule WHERE to_tsvector('english', body) @@ 'w7'"]
 
 
 def fill_corrected_keys(node: Node) -> list[str]:
@@ -460,7 +471,8 @@ def make(binary, kind):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
-                       "gin": fill_gin, "empty-gin": fill_empty_gin, "old-keys": fill_old_keys, "corrected-keys": fill_corrected_keys,
+                       "gin": fill_gin, "empty-gin": fill_empty_gin, "old-keys": fill_old_keys, "old-patterns": fill_old_patterns,
+                       "corrected-keys": fill_corrected_keys,
                        "defaults": fill_defaults, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent,
@@ -487,7 +499,7 @@ def make(binary, kind):
 
 if __name__ == "__main__":
     kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "corrected-keys", "definitions", "policies", "defaults", "text-search", "locks", "replication", "rebuilt"]
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys"}:
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
         make(os.path.abspath(sys.argv[1]), kind)

@@ -241,6 +241,23 @@ fn indexes_whose_keys_were_corrected_stay_unique_and_are_rebuilt() {
 }
 
 #[test]
+fn an_older_index_misses_no_rows_after_corrected_patterns_or_a_passing_extension() {
+    let (folder, expected) = unpack("2-old-patterns.tar.xz");
+    let node = start(folder.path(), &expected.nodes).remove(0);
+    crate::partitions::eventually("the rebuild", || !node.http("GET", "/health").1.contains("was built with"));
+    // The index of the words counts as outdated only while the extension exists.
+    rows(&node, "CREATE EXTENSION unaccent; INSERT INTO rule (id, body) VALUES (0, 'zebra'); DROP EXTENSION unaccent");
+    for (condition, index, id) in [
+        ("body = 'w1' AND name LIKE pattern", "by_match", "1"),
+        ("to_tsvector('english', body) @@ 'zebra'", "by_words", "0"),
+    ] {
+        let query = format!("SELECT id FROM rule WHERE {condition}");
+        assert!(rows(&node, &format!("EXPLAIN {query}")).concat().contains(index), "{query}");
+        assert_eq!(rows(&node, &query), [id], "{query}");
+    }
+}
+
+#[test]
 fn an_older_index_keeps_its_byte_order_until_it_is_rebuilt() {
     let (folder, expected) = unpack("2-byte-keys.tar.xz");
     let nodes = start(folder.path(), &expected.nodes);

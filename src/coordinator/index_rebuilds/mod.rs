@@ -44,7 +44,9 @@ pub fn troubles(shard: &Shard) -> Vec<Error> {
         let (database, name) = names_of(&catalog, table, index)?;
         let remedy = match is_left_to_owner(&catalog, table, index) {
             true => "With the TimeZone and search_path of the application, run",
-            false => "The cluster rebuilds it once all nodes agree. If that fails, correct the rows and run",
+            false => {
+                "The cluster rebuilds it once all nodes agree. If that fails, drop it, or correct the rows and run"
+            }
         };
         let hint = format!("Queries do not read it. {remedy} REINDEX INDEX {name} in database \"{database}\".");
         Some(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, reason.describe(index)).with_hint(hint))

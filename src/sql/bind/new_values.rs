@@ -2,7 +2,7 @@
 
 use super::{
     BindContext, Binder,
-    outdated_indexes::reason_in,
+    outdated_indexes::needs_rebuild,
     stored::{Purpose, Row, bind_stored, store_expression},
 };
 use crate::{
@@ -104,14 +104,13 @@ pub fn index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr
     values_of_indexes(table, context, |_| true)
 }
 
-/// The same for a change of rows, with NULL for a stale or outdated index that enforces nothing. No query reads it, and its expressions may
-/// fail for the rows that must be changed before it can be rebuilt.
+/// The same for a change of rows, with NULL for an index that enforces nothing and that no query reads before a rebuild. Its
+/// expressions may fail for the rows that must be changed before it can be rebuilt.
 pub fn written_index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr>> {
     // An older node may still read an outdated index.
     let are_all_upgraded = context.statistics.is_enabled(crate::base::features::Feature::CorrectedKeys);
     values_of_indexes(table, context, |index| {
-        let is_unread =
-            index.state == IndexState::Stale || are_all_upgraded && reason_in(context, table, index).is_some();
+        let is_unread = index.state == IndexState::Stale || are_all_upgraded && needs_rebuild(context, table, index);
         !is_unread || index.unique || index.exclusion.is_some()
     })
 }

@@ -19,7 +19,8 @@ use crate::{
 /// How the names of the functions and operators begin that revision 1 has corrected.
 const JSON_PATHS: [&str; 4] = ["jsonb_path_", "json_exists", "json_query", "json_value"];
 const DICTIONARIES: [&str; 7] = ["to_ts", "ts_", "json_to_ts", "jsonb_to_ts", "plainto_", "phraseto_", "websearch_"];
-const CASE_RULES: [&str; 8] = ["lower", "upper", "initcap", "casefold", "ilike", "similar", "substring", "regexp_"];
+const CASE_RULES: [&str; 9] =
+    ["lower", "upper", "initcap", "casefold", "like", "ilike", "similar", "substring", "regexp_"];
 
 /// Why an index is outdated, if it is. `are_zones_recorded` says whether the cluster has the feature `bound_definitions`.
 pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorded: bool) -> Option<Outdated> {
@@ -38,6 +39,12 @@ pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorde
 /// The same for a statement that is being bound.
 pub fn reason_in(context: &BindContext<'_>, table: &Table, index: &Index) -> Option<Outdated> {
     reason(context.catalog, table, index, context.statistics.has_bound_definitions())
+}
+
+/// Whether an index is outdated, and only a rebuild can end that. Other DDL, such as dropping an extension, can end the suspicion
+/// that it uses a corrected built-in function.
+pub(super) fn needs_rebuild(context: &BindContext<'_>, table: &Table, index: &Index) -> bool {
+    reason_in(context, table, index).is_some_and(|reason| reason != Outdated::Corrected || calls_routines(index))
 }
 
 /// Whether an expression may use a built-in function whose results have changed. A needless `true` costs one rebuild.
