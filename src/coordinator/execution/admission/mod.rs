@@ -164,7 +164,10 @@ pub async fn admit(
         Some(statement) => statement,
         None => current_plan(execution, plan, values, entry).await?,
     };
-    if !entry.is_last && !matches!(statement.body, Body::Utility(Utility::Empty)) {
+    // ANALYZE opens the transaction itself, and may then start it over after a failover.
+    if !entry.is_last
+        && !matches!(statement.body, Body::Utility(Utility::Empty | Utility::Analyze { .. } | Utility::Vacuum { .. }))
+    {
         // Before the statement gets its context, so that `now()` is the same in those that follow.
         execution.connection.open_transaction();
     }
