@@ -24,13 +24,14 @@ use crate::{
     rpc::calls::Notification,
     sql::{
         expr::{
-            Expr,
+            Aggregate, Expr,
             functions::locks::{Advisory, TransactionCall, locked_table, skips_locked},
         },
         modify::unique_positions,
         plan::{
-            Body, Node, Statement,
-            expressions::{any, calls_volatile, walk},
+            Body, Generator, Node, SortKey, Statement,
+            coordinated::{Nesting, Operation},
+            expressions::{any, calls_volatile, of_aggregate, walk},
         },
     },
     txn::ReadView,
@@ -145,17 +146,67 @@ pub fn has_inner_locks(statement: &Statement) -> bool {
 /// its result does not tell which row comes from which, so the second run, at FETCH, leaves out those that have changed since. A
 /// query with volatile functions runs only once.
 pub fn runs_again_on_fetch(statement: &Statement) -> bool {
-    let is_lock = |expr: &Expr| any(expr, &|part| locked_table(part).is_some());
-    let is_volatile = |expr: &Expr| calls_volatile(expr) && !is_lock(expr);
     let mut pending = plans_of(statement);
     while let Some(node) = pending.pop() {
-        match node {
-            Node::Project { expressions, .. } if expressions.iter().any(is_volatile) => return false,
-            Node::Filter { predicate, .. } if is_volatile(predicate) => return false,
-            _ => pending.extend(node.inputs()),
+        if is_volatile_operator(node) {
+            return false;
         }
+        pending.extend(node.inputs());
     }
     has_inner_locks(statement) && !super::nested::may_write(statement)
+}
+
+/// Whether an operator, without its inputs, calls a volatile function other than a row lock, or draws a random sample.
+fn is_volatile_operator(node: &Node) -> bool {
+    let is_volatile = |expr: &Expr| calls_volatile(expr) && !any(expr, &|part| locked_table(part).is_some());
+    let in_order = |keys: &[SortKey]| keys.iter().any(|key| is_volatile(&key.expression));
+    let in_groups =
+        |groups: &[Expr], calls: &[Aggregate]| calls.iter().flat_map(of_aggregate).chain(groups).any(is_volatile);
+    let in_join = |keys: &[(Expr, Expr)], residual: Option<&Expr>| {
+        keys.iter().flat_map(|(left, right)| [left, right]).chain(residual).any(is_volatile)
+    };
+    match node {
+        Node::Scan(scan) => scan.filter.iter().any(is_volatile),
+        Node::Values { rows, .. } => rows.iter().flatten().any(is_volatile),
+        Node::Generate { generator, .. } => match generator {
+            Generator::Series { start, stop, step } => [start, stop, step].into_iter().any(is_volatile),
+            Generator::Unnest(rows) | Generator::Rows(rows) => is_volatile(rows),
+            Generator::WorkTable(_) | Generator::Domain { .. } => false,
+        },
+        Node::Filter { predicate, .. } => is_volatile(predicate),
+        Node::Project { expressions, .. } => expressions.iter().any(is_volatile),
+        Node::Aggregate { groups, aggregates, .. } => in_groups(groups, aggregates),
+        Node::Sort { keys, .. } | Node::MergeAppend { keys, .. } => in_order(keys),
+        Node::TopN { keys, limit, .. } => in_order(keys) || is_volatile(limit),
+        Node::Limit { limit, offset, .. } => limit.iter().chain(offset).any(is_volatile),
+        Node::HashJoin { keys, residual, .. } | Node::MergeJoin { keys, residual, .. } => {
+            in_join(keys, residual.as_ref())
+        }
+        Node::LoopJoin { condition, .. } => condition.iter().any(is_volatile),
+        Node::Incremental { incremental, .. } => {
+            in_order(&incremental.keys)
+                || incremental.aggregation.iter().any(|(groups, calls)| in_groups(groups, calls))
+        }
+        Node::Sequential { operation, .. } => {
+            matches!(&**operation, Operation::TableSample(sample) if sample.seed.is_none())
+                || operation.expressions().into_iter().any(is_volatile)
+        }
+        Node::Nested { nesting, .. } => match &**nesting {
+            Nesting::Lateral(lateral) => lateral.keys.iter().any(is_volatile),
+            Nesting::Lookup(join) => in_join(&join.keys, join.residual.as_ref()),
+            Nesting::RuntimeFilter(join) => in_join(&join.keys, join.residual.as_ref()),
+            Nesting::Recursive { .. } => false,
+        },
+        Node::Gather(_)
+        | Node::Virtual { .. }
+        | Node::Past(_)
+        | Node::Distinct { .. }
+        | Node::Append { .. }
+        | Node::Sample { .. }
+        | Node::Exchange(_)
+        | Node::Receive(_)
+        | Node::Port(_) => false,
+    }
 }
 
 /// Leaves out those of a cursor's next rows that it has locked, and that its transaction has changed or deleted since DECLARE.
