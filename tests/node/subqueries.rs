@@ -230,6 +230,11 @@ fn many_outer_rows_run_a_subquery_in_batches() {
     let latest = "SELECT y FROM u WHERE x = a ORDER BY y DESC LIMIT 1";
     assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t")), Some(true));
     assert_eq!(is_batched(&format!("SELECT * FROM t, LATERAL ({latest}) l")), Some(true));
+    // Beside a change of settings, only a subquery that depends on them must run for each row.
+    for (call, expected) in [("now()", true), ("current_setting('my.a')", false)] {
+        let latest = format!("SELECT y FROM u WHERE x = a AND {call} IS NOT NULL ORDER BY y DESC LIMIT 1");
+        assert_eq!(is_batched(&format!("SELECT set_config('my.a', '1', true), ({latest}) FROM t")).is_some(), expected);
+    }
     // Fewer rows than expected, and a single one.
     assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t WHERE a + b < 16")), Some(false));
     assert_eq!(is_batched(&format!("SELECT ({latest}) FROM t WHERE a = 7")), None);

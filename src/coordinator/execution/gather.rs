@@ -185,8 +185,9 @@ impl Query {
                 Source::Subquery { number, slots, types } => {
                     Feed::Subquery(Box::new(Correlated::new(*number, slots.clone(), types.clone(), &context)?))
                 }
-                Source::Inner { plan, slots, is_tentative } => {
-                    Feed::Inner(Box::new(InnerPlan::new(plan.clone(), slots.clone()).tentative(*is_tentative)))
+                Source::Inner { plan, slots, is_tentative, is_gated } => {
+                    let inner = InnerPlan::new(plan.clone(), slots.clone());
+                    Feed::Inner(Box::new(inner.of_source(*is_tentative, *is_gated)))
                 }
                 Source::Past(scan) => Feed::Past(Box::new(PastFeed::new((**scan).clone()))),
                 Source::Scan(_) | Source::Receive(_) => return Err(Error::internal("a scan outside of a fragment")),

@@ -40,14 +40,29 @@ pub struct Parent {
 impl Parent {
     /// Sets up one run of a plan, with values in some slots.
     pub fn child(&self, plan: &Node, values: impl Iterator<Item = (usize, Value)>, core: &Core) -> Result<Query> {
-        let values: Vec<(usize, Value)> = values.collect();
-        let context = with_slots(&self.context, &values);
+        self.child_with_errors(plan, &Vec::from_iter(values), &[], core)
+    }
+
+    /// The same, where reading some of those slots fails.
+    fn child_with_errors(
+        &self,
+        plan: &Node,
+        values: &[(usize, Value)],
+        errors: &[(usize, Error)],
+        core: &Core,
+    ) -> Result<Query> {
+        let filled = |context: &Context| {
+            let mut context = with_slots(context, values);
+            errors.iter().for_each(|error| Arc::make_mut(&mut context).subplan_errors.push(error.clone()));
+            context
+        };
+        let context = filled(&self.context);
         let session = &self.context.session;
         let place = Place { catalog: &session.catalog, scratch: core.shard.scratch(), access: self.access.clone() };
         // The outermost query holds the snapshot.
         let mut query = Query::new(plan, context, self.view, None, place, self.clock.clone())?;
         if !Arc::ptr_eq(&self.context, &self.fragment_context) {
-            let context = without_with_rows(plan, with_slots(&self.fragment_context, &values));
+            let context = without_with_rows(plan, filled(&self.fragment_context));
             query.fragment_context = context.with_current_settings(query.fragment_context.has_fixed_settings);
         }
         (query.in_background, query.deadline) = (self.in_background, self.deadline);
@@ -93,6 +108,7 @@ pub struct InnerPlan {
     plan: Arc<Node>,
     slots: Vec<usize>,
     is_tentative: bool,
+    is_gated: bool,
     /// `None` also after a row program has given all rows of the run.
     running: Option<Query>,
     has_run: bool,
@@ -112,6 +128,7 @@ impl InnerPlan {
             plan,
             slots,
             is_tentative: false,
+            is_gated: false,
             running: None,
             has_run: false,
             term: None,
@@ -122,8 +139,8 @@ impl InnerPlan {
     }
 
     /// See [`Source::Inner`](crate::sql::execute::Source::Inner).
-    pub fn tentative(self, is_tentative: bool) -> InnerPlan {
-        InnerPlan { is_tentative, ..self }
+    pub fn of_source(self, is_tentative: bool, is_gated: bool) -> InnerPlan {
+        InnerPlan { is_tentative, is_gated, ..self }
     }
 
     /// Has the run of a recursive term that `parent` starts read these rows after those in its slot.
@@ -157,7 +174,10 @@ impl InnerPlan {
                 (self.running, self.expanded) = (None, Some(expanded));
                 return Ok(Some(rows).filter(|rows| rows.rows > 0));
             }
-            self.running = Some(parent.child(&self.plan, self.slots.iter().copied().zip(values), core)?);
+            let error_of = |slot: &usize| Some((*slot, parent.context.subquery_value(*slot)?.err()?));
+            let errors = Vec::from_iter(self.slots.iter().filter(|_| self.is_gated).filter_map(error_of));
+            let values = Vec::from_iter(self.slots.iter().copied().zip(values));
+            self.running = Some(parent.child_with_errors(&self.plan, &values, &errors, core)?);
         }
         let Some(running) = &mut self.running else {
             return if self.has_run { Ok(None) } else { Err(Error::internal("an inner plan was not started")) };

@@ -71,7 +71,12 @@ async fn add_subplans(execution: &mut Execution<'_>, statement: &Statement, cont
 }
 
 /// Serves the host call for the value of a subquery.
-pub async fn run_when_needed(execution: &mut Execution<'_>, number: usize, mut context: Arc<Context>) -> Result<Value> {
+pub async fn run_when_needed(
+    execution: &mut Execution<'_>,
+    number: usize,
+    mut context: Arc<Context>,
+    is_early: bool,
+) -> Result<Value> {
     let subplans = context.correlated.clone().ok_or_else(|| Error::internal("a subquery without a plan"))?;
     for (inner, subplan) in subplans.iter().enumerate().filter(|(_, it)| it.runs == SubplanRuns::Before(number)) {
         let view = execution.statement_view();
@@ -80,7 +85,13 @@ pub async fn run_when_needed(execution: &mut Execution<'_>, number: usize, mut c
     }
     let subplan = subplans.get(number).ok_or_else(|| Error::internal("a subquery without a plan"))?;
     let view = execution.statement_view();
-    let value = with_stack(Box::pin(run_once_at(execution, number, subplan, &mut context, view))).await?;
+    let value = with_stack(Box::pin(run_early(execution, number, subplan, &mut context, view))).await?;
+    let result = match context.subplan_errors.iter().find(|(failed, _)| *failed == number) {
+        Some((_, error)) if is_early => Err(error.clone()),
+        Some((_, error)) => return Err(error.clone()),
+        None => Ok(value.clone()),
+    };
+    context.keep_subquery_value(number, result);
     context.share_spilled_rows(number);
     Ok(value)
 }

@@ -61,7 +61,9 @@ impl Runtime for Routines {
                 let is_for_multi = execution.state.admission.multi_use() == crate::sql::plan::MultiUse::Only;
                 Box::pin(execution.connection.sequences.serve(execution.connection, call, is_for_multi))
             }
-            HostCall::Subquery(number, context) => Box::pin(run_when_needed(execution, number, context)),
+            HostCall::Subquery { number, context, is_early } => {
+                Box::pin(run_when_needed(execution, number, context, is_early))
+            }
             HostCall::WithRows { number, read } => {
                 Box::pin(super::execution::with_rows::serve(execution, number, read))
             }

@@ -120,6 +120,8 @@ pub enum Source {
         slots: Vec<usize>,
         /// If a run fails before its first rows in a way that another plan may avoid, it is fed one row without columns and ends.
         is_tentative: bool,
+        /// It is behind a gate, so a slot whose subquery has failed holds that error.
+        is_gated: bool,
     },
 }
 

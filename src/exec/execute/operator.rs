@@ -324,8 +324,13 @@ impl Operator {
         nesting: &Nesting,
         sources: &mut Leaves,
     ) -> Operator {
-        let source =
-            sources.add(Source::Inner { plan: plan.clone(), slots: nesting.slots().to_vec(), is_tentative: false });
+        let is_gated = matches!(nesting, Nesting::Lateral(lateral) if lateral.is_gate);
+        let source = sources.add(Source::Inner {
+            plan: plan.clone(),
+            slots: nesting.slots().to_vec(),
+            is_tentative: false,
+            is_gated,
+        });
         let inner = Inner { source, types: super::output_types(plan) };
         match nesting.clone() {
             Nesting::Lateral(lateral) => {
@@ -334,7 +339,7 @@ impl Operator {
                     return Operator::Lateral(Box::new(LateralJoin::new(outer, inner, lateral)));
                 };
                 let (plan, slots) = (batched.plan.clone(), batched.slots.clone());
-                let source = sources.add(Source::Inner { plan, slots, is_tentative: true });
+                let source = sources.add(Source::Inner { plan, slots, is_tentative: true, is_gated: false });
                 let all = Inner { source, types: super::output_types(&batched.plan) };
                 Operator::BatchedLateral(Box::new(BatchedLateral::new(outer, inner, all, lateral, batched.rows_min)))
             }

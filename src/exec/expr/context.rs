@@ -100,8 +100,8 @@ pub struct Effects {
     has_settings: AtomicBool,
     has_facts: AtomicBool,
     warnings: Mutex<Vec<Error>>,
-    /// The values of the subqueries that were run when they were needed, by number.
-    subqueries: Mutex<std::collections::BTreeMap<usize, Value>>,
+    /// The results of the subqueries that were run when they were needed, by number.
+    subqueries: Mutex<BTreeMap<usize, Result<Value>>>,
     /// The further rows of those that are materialized WITH queries.
     spilled_rows: Mutex<Vec<(usize, SpilledRows)>>,
     /// How long the statement is to wait, in microseconds.
@@ -237,13 +237,13 @@ impl Context {
             && self.new_keyspaces.is_empty()
     }
 
-    /// The value of a subquery that runs when it is needed, if it has run.
-    pub(crate) fn subquery_value(&self, number: usize) -> Option<Value> {
+    /// The result of a subquery that runs when it is needed, if it has run.
+    pub fn subquery_value(&self, number: usize) -> Option<Result<Value>> {
         self.effects.subqueries.lock().unwrap_or_else(std::sync::PoisonError::into_inner).get(&number).cloned()
     }
 
-    /// Keeps that value for the rest of the statement.
-    pub(crate) fn keep_subquery_value(&self, number: usize, value: Value) {
+    /// Keeps that result for the rest of the statement.
+    pub fn keep_subquery_value(&self, number: usize, value: Result<Value>) {
         self.effects.subqueries.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(number, value);
     }
 

@@ -25,8 +25,13 @@ pub enum HostCall {
     Outcome(super::functions::transactions::OutcomeCall),
     Backend(super::functions::backend::BackendCall),
     Cursor(super::functions::current_of::CursorColumn),
-    /// The value of an uncorrelated subquery, by its number in the statement of this context.
-    Subquery(usize, std::sync::Arc<super::Context>),
+    /// Runs an uncorrelated subquery, by its number in the statement of this context, which keeps the result.
+    Subquery {
+        number: usize,
+        context: std::sync::Arc<super::Context>,
+        /// No row needs the value yet, so an error that depends on the data is kept, and the answer is NULL.
+        is_early: bool,
+    },
     /// An array of the next records of a data-modifying WITH query, after so many were read. It is empty after the last.
     WithRows {
         number: usize,

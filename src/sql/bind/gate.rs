@@ -13,7 +13,10 @@ use crate::{
     },
     error::Result,
     sql::{
-        expr::{Comparison, Expr, functions::subquery::when_needed},
+        expr::{
+            Comparison, Expr,
+            functions::subquery::{for_gate, when_needed},
+        },
         optimize,
         plan::{
             Generator, SubplanRuns,
@@ -195,7 +198,7 @@ fn put_calls(expr: &mut Expr, calls: &Calls) {
 }
 
 /// A materialized WITH query is read on the coordinator, so its readers can ask for it themselves. So does a branch of CASE or
-/// COALESCE, whose subquery may fail where it is not needed.
+/// COALESCE, whose subquery must not change settings where it is not needed.
 fn put_calls_in_readers(plan: &mut Logical, calls: &Calls) {
     let mut pending = vec![plan];
     while let Some(plan) = pending.pop() {
@@ -240,7 +243,7 @@ fn gated<'p>(
     tests_preconditions: bool,
     calls: &Calls,
 ) -> &'p mut Logical {
-    let deferred = needed.iter().filter_map(|number| Some((*number, calls.get(number)?.clone())));
+    let deferred = needed.iter().filter_map(|number| Some((*number, for_gate(calls.get(number)?.clone()))));
     let (slots, keys): (Vec<usize>, Vec<Expr>) = deferred.unzip();
     if slots.is_empty() {
         return plan;

@@ -21,7 +21,7 @@ use crate::{
         expr::{
             Expr,
             evaluate::own_volatility,
-            function::Volatility,
+            function::{Function, Volatility, candidates},
             functions::{routines::calls_routine, subquery::when_needed},
         },
         optimize,
@@ -52,9 +52,15 @@ enum Access {
 pub(super) fn depends_on_settings(expr: &Expr) -> bool {
     any(expr, &|part| match part {
         Expr::Call { function, .. } if function.reads_settings() || calls_routine(*function) => true,
+        Expr::Call { function, .. } if is_start_time(*function) => false,
         Expr::Call { .. } | Expr::Chain { .. } | Expr::Cast { .. } => own_volatility(part) == Volatility::Stable,
         _ => false,
     })
+}
+
+/// These stable functions are common in subqueries, and no setting changes their values.
+fn is_start_time(function: Function) -> bool {
+    ["now", "statement_timestamp"].into_iter().flat_map(candidates).any(|it| it.function == function)
 }
 
 /// Rewrites the plans of a statement whose WITH queries are expanded. Returns the subplans that depend on settings.

@@ -32,10 +32,18 @@ pub fn when_needed(number: usize, data_type: DataType, has_effects: bool) -> Res
     })
 }
 
+/// Such a call as the key of a gate. If the subquery fails, the error waits for the first row behind the gate that needs the value.
+pub fn for_gate(mut call: Expr) -> Expr {
+    if let Expr::Call { arguments, .. } = &mut call {
+        arguments.push(Expr::Literal { value: Value::Bool(true), data_type: DataType::of(TypeKind::Bool) });
+    }
+    call
+}
+
 /// The number of the subplan, if an expression is such a call.
 pub fn needed_by(expr: &Expr) -> Option<usize> {
     let Expr::Call { function, arguments, .. } = expr else { return None };
-    let [Expr::Literal { value, .. }] = &arguments[..] else { return None };
+    let [Expr::Literal { value, .. }, ..] = &arguments[..] else { return None };
     function
         .entry()
         .filter(|entry| matches!(entry.signature.name, SUBPLAN | WITH_EFFECTS))
@@ -48,10 +56,10 @@ fn number_of(value: &Value) -> Option<usize> {
 
 fn value(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let number = arguments.first().and_then(number_of).ok_or_else(|| Error::internal("a subquery without a number"))?;
-    if let Some(value) = call.context.subquery_value(number) {
-        return Ok(value);
+    let is_early = arguments.len() > 1;
+    match call.context.subquery_value(number) {
+        Some(Err(_)) if is_early => Ok(Value::Null),
+        Some(result) => result,
+        None => host::call(HostCall::Subquery { number, context: Arc::new(call.context.clone()), is_early }),
     }
-    let value = host::call(HostCall::Subquery(number, Arc::new(call.context.clone())))?;
-    call.context.keep_subquery_value(number, value.clone());
-    Ok(value)
 }

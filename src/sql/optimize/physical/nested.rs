@@ -71,6 +71,7 @@ fn for_batches(inner: &Logical, lateral: &Lateral, rows: f64) -> Option<(Logical
     // The plan has lost its barriers, so the rules must not see it again.
     let is_secured =
         |(it, _): (&Logical, usize)| matches!(it, Logical::Scan { table, .. } if table.row_security.is_enabled);
-    let is_allowed = matches!(lateral.batching, Batching::Allowed) && !inner.operators().any(is_secured);
+    let is_allowed =
+        matches!(lateral.batching, Batching::Allowed) && !lateral.is_gate && !inner.operators().any(is_secured);
     (is_allowed && batched::is_candidate(inner, None, &used)).then(|| (inner.copy(), used))
 }
