@@ -75,8 +75,8 @@ FROM_POSTGRES: dict[str, Callable[[Mismatch], bool]] = {
         and (bool(it.found.sqlstate) or not re.search(r'^TRUNCATE|^CREATE|^DROP| ADD |DROP column', it.step.sql)),
     'a concurrent index build can share its implicit transaction (transactions.md)': lambda it:
         it.expected.sqlstate == '25001' and 'CONCURRENTLY' in it.step.sql and it.is_implicit(),
-    'a procedure cannot end a transaction that it shares with other statements (transactions.md)': lambda it:
-        it.found.sqlstate == '2D000' and len(it.trace.transactions[it.index]) > 1,
+    'as in PostgreSQL 18, a procedure cannot end the transaction of earlier statements (transactions.md)': lambda it:
+        it.postgres_version < 18 and it.found.sqlstate == '2D000' and len(it.trace.transactions[it.index]) > 1,
     'as in PostgreSQL 18, a pipeline is a transaction block after its first statement (transactions.md)': lambda it:
         it.postgres_version < 18 and it.expected.sqlstate == '25P01' and it.step.sql.startswith(('LOCK', 'DECLARE')) and it.is_implicit(),
     'as in PostgreSQL 15, index builds and materialized views keep the search path': lambda it:
