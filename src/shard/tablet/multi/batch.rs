@@ -303,14 +303,23 @@ impl<'a> Batch<'a> {
     }
 
     /// Makes a draft the replica's next operation.
-    fn originate(&mut self, draft: Draft, mark: Timestamp) -> Operation {
+    fn originate(&mut self, draft: Draft, stamp: Timestamp, mark: Timestamp) -> Operation {
         let entry = |(key, row): (&Bytes, &Row)| Some(Entry { key: key.clone(), record: row.new.clone()? });
-        let (id, stamp) = (self.state.applied.next_of(self.replica.name), self.replica.host.sequencer.last());
+        let id = self.state.applied.next_of(self.replica.name);
         let (entries, deltas) = (draft.iter().filter_map(entry).collect(), Vec::new());
         let operation = Operation { id: Some(id), stamp: stamp.0, mark: mark.0, entries, deltas };
         self.take(draft);
         self.note_applied(&operation);
         operation
+    }
+
+    /// The stamp of an operation that passes on existing records. With a clock that is far ahead, the peers would hold them back.
+    fn stamp_of_merge(&self, draft: &Draft) -> Result<Timestamp> {
+        let (host, mut records) = (&self.replica.host, draft.values().filter_map(|row| row.new.as_deref()));
+        if !host.is_ahead_of_wall() {
+            return Ok(host.sequencer.last());
+        }
+        records.try_fold(Timestamp::MIN, |latest, record| Ok(latest.max(merge::latest_stamp(record)?)))
     }
 
     fn note_applied(&mut self, operation: &Operation) {
@@ -382,7 +391,7 @@ impl<'a> Batch<'a> {
             records.push(row.new.insert(record.into()).clone());
         }
         let deltas = self.deltas(&draft).await;
-        let operation = Operation { deltas, ..self.originate(draft, mark) };
+        let operation = Operation { deltas, ..self.originate(draft, self.replica.host.sequencer.last(), mark) };
         Ok(Outcome { operations: vec![operation], records, ..Outcome::default() })
     }
 
@@ -535,7 +544,8 @@ impl<'a> Batch<'a> {
         }
         self.note_losers(lost);
         if is_operation && !(request.is_salvaged && draft.is_empty()) {
-            outcome.operations.push(self.originate(draft, Timestamp::MIN));
+            let stamp = self.stamp_of_merge(&draft)?;
+            outcome.operations.push(self.originate(draft, stamp, Timestamp::MIN));
         } else {
             self.take(draft);
         }

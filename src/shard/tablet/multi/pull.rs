@@ -32,6 +32,8 @@ const MOVING_ROUND: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_secs(5);
 /// How long a read waits for the replica to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+/// How long a new replica waits for another source before it copies a peer whose clock is far ahead.
+const SOUND_SOURCE_WAIT: Duration = Duration::from_secs(5);
 
 /// The result of one `FetchUpdates`.
 pub(super) struct Fetched {
@@ -207,6 +209,8 @@ struct Puller {
     was_truncated: bool,
     /// By the wall clock, in microseconds.
     repaired_at: i64,
+    /// When the peer was first passed over as the source of the replica's copy.
+    passed_over_at: Option<Duration>,
 }
 
 /// The replica's turn to pull in the background.
@@ -221,7 +225,7 @@ impl Drop for Turn<'_> {
 /// Runs the rounds with a peer until it is cancelled.
 pub(super) async fn run(replica: Rc<Replica>, peer: Rc<Peer>) {
     let (env, repaired_at) = (replica.env().clone(), replica.env().wall_micros());
-    let mut puller = Puller { replica, peer, overdue: None, was_truncated: false, repaired_at };
+    let mut puller = Puller { replica, peer, overdue: None, was_truncated: false, repaired_at, passed_over_at: None };
     let mut exchanged_at = None;
     loop {
         let woken = puller.peer.wake.wait();
@@ -258,6 +262,14 @@ impl Puller {
         number(replica.env().wall_micros()) != number(self.repaired_at)
     }
 
+    /// A new replica takes over the clock of its source, so one that is far ahead would spread from node to node.
+    fn awaits_sound_source(&mut self) -> bool {
+        let (now, promise) = (self.replica.env().now(), Timestamp(self.peer.summary.borrow().promise));
+        !self.replica.is_ready()
+            && self.replica.is_ahead(promise)
+            && now < *self.passed_over_at.get_or_insert(now) + SOUND_SOURCE_WAIT
+    }
+
     async fn round(&mut self) -> Result<()> {
         let (replica, peer) = (self.replica.clone(), self.peer.clone());
         if !replica.host.is_reachable(peer.place.seat) {
@@ -289,10 +301,10 @@ impl Puller {
             }
         }
         let needs_sync = std::mem::replace(&mut self.was_truncated, is_truncated) && is_truncated;
-        if peer.is_ready() && (needs_sync || !replica.is_ready()) {
+        if peer.is_ready() && (needs_sync || !replica.is_ready()) && !self.awaits_sound_source() {
             boxed(repair::sync(&replica, &peer)).await?;
             (self.was_truncated, self.repaired_at) = (false, replica.env().wall_micros());
-        } else if is_repair_due && peer.is_ready() {
+        } else if is_repair_due && peer.is_ready() && replica.is_ready() {
             self.repaired_at = replica.env().wall_micros();
             boxed(repair::check(&replica, &peer)).await?;
         }

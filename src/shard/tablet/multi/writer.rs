@@ -262,7 +262,10 @@ async fn compute(batch: &mut Batch<'_>, work: &mut Work) -> Result<Outcome> {
         Work::Receive(operations, source) => batch.receive(operations, *source).await,
         Work::Merge(request, complete) => batch.merge(request, *complete).await,
         Work::Adopt { applied, mark, promise, fences } => {
-            batch.replica.host.sequencer.observe(*promise);
+            // A new replica must stamp above every purge mark. A ready one has held the marks down with its own promise.
+            if !batch.replica.is_ready() || !batch.replica.is_ahead(*promise) {
+                batch.replica.host.sequencer.observe(*promise);
+            }
             batch.state.applied.union(applied);
             if !batch.replica.is_ready() {
                 (batch.state.has_copied, batch.state.mark) = (true, *mark);
