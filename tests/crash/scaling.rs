@@ -21,6 +21,7 @@ fn plan(cores: u16, restarts: Vec<Restart>) -> Plan {
         cores,
         restarts,
         faults: 0,
+        stalls: 0,
         multi_clients: 0,
         migration_clients: 0,
         errands,

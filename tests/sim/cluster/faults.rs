@@ -1,6 +1,9 @@
 //! What happens to machines and to the network between them. Each thing that happens is counted.
 
-use super::machines::{Door, Machine, Machines, Part};
+use super::{
+    machines::{Door, Machine, Machines, Part},
+    workload::failovers,
+};
 use distdb::{
     base::generate::Random,
     base::ids::{NodeId, ShardId, TabletId},
@@ -105,6 +108,12 @@ impl Fault {
 /// How long power stays on at most while there is little to lose.
 const WRITE_WITHIN: Duration = Duration::from_secs(1);
 
+/// How long a fault waits for the state that it aims at.
+const AIM_MAX: Duration = Duration::from_secs(10);
+/// How long clients go on after the disks have stalled, and how long a sync may take then.
+const STALL: Duration = Duration::from_millis(250);
+const STALLED_SYNC_MAX: Duration = Duration::from_secs(60);
+
 /// How long a node may take to stop, whatever else is wrong.
 const STOP_MAX: Duration = Duration::from_secs(40);
 
@@ -168,12 +177,51 @@ impl Nemesis<'_> {
         self.heal(away);
     }
 
+    /// Stalls all disks once the hot rows are served, and then cuts all power. A reply that has not waited for its sync is otherwise
+    /// wrong only for the few milliseconds of that sync, in which a power loss hardly ever falls.
+    pub async fn stall_and_lose_power(&mut self) {
+        let Machines { all, trace, .. } = self.machines;
+        let enough = trace.counted("increments") + 12;
+        self.aim(|| (trace.counted("increments") >= enough).then_some(())).await;
+        self.pass(300).await;
+        trace.count("stalls", 1);
+        trace.note("FAULT all disks stall, and then all power is lost");
+        all.iter().filter_map(Machine::node).for_each(|node| node.set_sync_latency(STALLED_SYNC_MAX));
+        self.env.sleep(STALL).await;
+        self.lose_power_everywhere().await;
+    }
+
+    async fn lose_power_everywhere(&mut self) {
+        self.machines.all.iter().for_each(|machine| self.machines.stop(machine, true));
+        // In any order: the node with the longest log must not always be there first.
+        let mut off: Vec<&Machine> = self.machines.all.iter().collect();
+        while !off.is_empty() {
+            self.pass(400).await;
+            let next = self.random.below(off.len() as u64) as usize;
+            self.start(off.swap_remove(next));
+        }
+    }
+
+    /// Waits until `find` gives a target, but no longer than [`AIM_MAX`].
+    async fn aim<T>(&self, find: impl Fn() -> Option<T>) -> Option<T> {
+        let until = self.env.now() + AIM_MAX;
+        while find().is_none() && self.env.now() < until {
+            self.env.sleep(Duration::from_millis(20)).await;
+        }
+        find()
+    }
+
+    /// Prefers a leader that goes on acknowledging writes, since it has the most to lose.
     async fn cut_off_for(&mut self, time: Duration) {
+        self.machines.simulation.mend_all();
         let there: Vec<&Machine> = self.machines.all.iter().filter(|machine| machine.takes_part()).collect();
-        let victim = there[self.random.below(there.len() as u64) as usize];
+        let mut victim = there[self.random.below(there.len() as u64) as usize];
+        if self.machines.trace.counted(failovers::INSERTS) > 0 {
+            let leader = || there.iter().copied().find(|it| it.doors().any(|door| failovers::can_diverge(&door)));
+            victim = self.aim(leader).await.unwrap_or(victim);
+        }
         self.machines.trace.count("long partitions", 1);
         self.machines.trace.note(format!("FAULT n{}: cut off for {time:?}", victim.id));
-        self.machines.simulation.mend_all();
         self.cut(Fault::CutOff, victim);
         self.env.sleep(time).await;
     }
@@ -226,14 +274,7 @@ impl Nemesis<'_> {
             }
             Fault::PowerLostEverywhere => {
                 self.until_most_write().await;
-                self.machines.all.iter().for_each(|machine| self.machines.stop(machine, true));
-                // In any order: whoever has most must not always be there first.
-                let mut off: Vec<&Machine> = self.machines.all.iter().collect();
-                while !off.is_empty() {
-                    self.pass(400).await;
-                    let next = self.random.below(off.len() as u64) as usize;
-                    self.start(off.swap_remove(next));
-                }
+                self.lose_power_everywhere().await;
             }
             Fault::ReplicaMoves => self.move_replica(victim),
             Fault::CoresChange => self.change_cores(victim),

@@ -450,7 +450,10 @@ fn random_runs_find_a_forgotten_storage() {
 #[test]
 fn random_runs_find_a_forgotten_storage_of_a_leader_table() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsRetiredStorages);
-    let is_tried = |plan: &Plan| plan.leader_tables && plan.long_partition.is_some_and(|time| time.as_secs() > 10);
+    // Without the system tablet there is neither a failover nor a schema change.
+    let is_tried = |plan: &Plan| {
+        plan.leader_tables && plan.outage_after.is_none() && plan.long_partition.is_some_and(|time| time.as_secs() > 10)
+    };
     found_unaided(is_tried, adjust, &["of led_async is neither there nor listed"]);
 }
 

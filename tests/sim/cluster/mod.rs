@@ -385,8 +385,10 @@ impl Scenario {
         let multi = |number| self.env.spawn(TaskClass::Query, workload.clone().use_multi(self.client(170 + number)));
         let mut tasks: Vec<_> =
             (0..clients).map(work).chain((0..booking_clients).map(book)).chain((0..multi_clients).map(multi)).collect();
-        for client in self.clients_by_node(400).filter(|_| self.plan.leader_tables) {
-            tasks.push(self.env.spawn(TaskClass::Query, workload.clone().write_to_leaders(client)));
+        for (first_number, group) in [400, 450].into_iter().zip(workload::failovers::GROUPS) {
+            for client in self.clients_by_node(first_number).filter(|_| self.plan.leader_tables) {
+                tasks.push(self.env.spawn(TaskClass::Query, workload.clone().write_to_leaders(client, group)));
+            }
         }
         for client in self.clients_by_node(300).filter(|_| multi_clients > 0) {
             tasks.push(self.env.spawn(TaskClass::Query, workload.clone().write_late(client)));
@@ -417,9 +419,13 @@ impl Scenario {
     /// All faults, and then their end.
     async fn strike(&self) {
         let Scenario { env, machines, plan, .. } = self;
+        let random = Random::new(plan.seed, 2);
+        let mut nemesis = Nemesis { env, machines, random, faults: plan.kinds, haste: plan.haste };
+        for _ in 0..plan.stalls {
+            nemesis.stall_and_lose_power().await;
+        }
         let outage = |after| env.spawn(TaskClass::Query, outage::keep_up(env.clone(), machines.clone(), after));
-        let (outage, random) = (plan.outage_after.map(outage), Random::new(plan.seed, 2));
-        let nemesis = Nemesis { env, machines, random, faults: plan.kinds, haste: plan.haste };
+        let outage = plan.outage_after.map(outage);
         nemesis.strike(plan.faults, plan.long_partition, plan.away).await;
         if let Some(outage) = outage {
             outage.cancel().await;

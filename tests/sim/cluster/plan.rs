@@ -34,7 +34,7 @@ pub struct Plan {
     pub books_rows: bool,
     /// Further clients, which use multi-leader tables.
     pub multi_clients: u64,
-    /// Each node has a further client, which writes to leader-follower tables.
+    /// Each node has further clients, which write to leader-follower tables.
     pub leader_tables: bool,
     /// Tables change their replication modes and factors.
     pub changes_replication: bool,
@@ -57,6 +57,8 @@ pub struct Plan {
     pub kinds: &'static [Fault],
     /// By how much they, and the times between them, are shorter than usual.
     pub haste: u32,
+    /// How often, before those faults, all disks stall under the hot rows and then all power fails.
+    pub stalls: u64,
     /// From when on the system tablet has no majority, until all heals.
     pub outage_after: Option<Duration>,
     /// After the faults, one node is cut off from the others for so long while its clients go on.
@@ -93,6 +95,7 @@ impl Plan {
         let reads = if random.one_in(4) { Reads::Lease } else { Reads::Quorum };
         let starts_compact = seed >= 1000 && Random::new(seed, 142).one_in(3);
         let (settings, haste) = (Settings { reads, starts_compact, ..Settings::default() }, 1);
+        let has_hot_rows = seed >= 1000 && Random::new(seed, 84).one_in(6);
         let plan = Plan {
             seed,
             nodes,
@@ -112,12 +115,13 @@ impl Plan {
             leader_tables: seed >= 1000 && Random::new(seed, 72).one_in(5),
             changes_replication: false,
             ledger_clients: 0,
-            counter_clients: if seed >= 1000 && Random::new(seed, 84).one_in(6) { 4 } else { 0 },
+            counter_clients: if has_hot_rows { 4 } else { 0 },
             migration_clients: if seed >= 1000 && Random::new(seed, 81).one_in(8) { 3 } else { 0 },
             sync_latency,
             drift_micros: 10_000,
             faults,
             kinds,
+            stalls: if has_hot_rows { 3 } else { 0 },
             outage_after: Plan::outage_after(seed),
             long_partition: None,
             errands,

@@ -34,6 +34,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         settings: Settings::default(),
         limits: Limits::default(),
         long_partition: None,
+        stalls: 0,
         ledger_clients: 0,
         migration_clients: 0,
         leader_tables: false,

@@ -5,7 +5,7 @@ use super::{
     cost::{Meter, Shape, with_meter, with_meter_of},
     run,
     statement_tests::ask,
-    tests::{found, plan},
+    tests::{found, found_unaided, plan},
 };
 use distdb::{base::join::join_all, coordinator::Session, txn::Broken};
 use std::time::Duration;
@@ -16,6 +16,7 @@ const SETUP: [&str; 3] = [
     "CREATE INDEX ON t (indexed)",
     "INSERT INTO t SELECT k, 0, 0, 0 FROM generate_series(0, 159) k",
 ];
+const REPLIES_EARLY: Adjust = |options| options.transactions.broken = Some(Broken::RepliesBeforeDurable);
 const SHAPES: [Shape; 2] = [Shape::Single { cores: 2 }, Shape::Cluster { nodes: 3, cores: 1 }];
 
 async fn session(meter: &Meter, programs: &str) -> Session {
@@ -78,8 +79,7 @@ fn the_writers_of_a_hot_row_share_their_syncs() {
 
 #[test]
 fn a_change_of_no_row_waits_for_the_sync_of_the_version_that_it_has_read() {
-    let control: Adjust = |options| options.transactions.broken = Some(Broken::RepliesBeforeDurable);
-    for (plan, is_control) in [(plan(1), false), (Plan { adjust: control, ..plan(1) }, true)] {
+    for (plan, is_control) in [(plan(1), false), (Plan { adjust: REPLIES_EARLY, ..plan(1) }, true)] {
         with_meter_of(plan, Shape::Single { cores: 1 }, move |meter| async move {
             meter.setup(&SETUP).await;
             let timed = async |text: String| {
@@ -155,7 +155,7 @@ fn counters(seed: u64) -> Plan {
 fn hot_rows_lose_and_repeat_no_increment_under_faults() {
     for seed in super::commit_tests::seeds(1..3) {
         let tables = if seed % 2 == 0 { Tables::Range } else { Tables::Default };
-        let outcome = run(&Plan { tables, repartitions: true, ..counters(seed) });
+        let outcome = run(&Plan { tables, repartitions: true, stalls: 1, ..counters(seed) });
         assert!(outcome.violations.is_empty(), "seed {seed}: {}\n{:#?}", outcome.trace.join("\n"), outcome.violations);
         assert!(outcome.counts["increments"] > 30, "seed {seed}: {:#?}", outcome.counts);
     }
@@ -165,4 +165,14 @@ fn hot_rows_lose_and_repeat_no_increment_under_faults() {
 fn an_increment_that_ignores_a_pending_version_is_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresPendingVersion);
     found(|seed| Plan { adjust, faults: 1, ..counters(seed) }, &["two increments of counter"]);
+}
+
+#[test]
+fn a_reply_about_a_version_that_is_not_durable_is_caught() {
+    found(|seed| Plan { adjust: REPLIES_EARLY, stalls: 3, faults: 0, ..counters(seed) }, &["a counter has gone back"]);
+}
+
+#[test]
+fn random_runs_find_a_reply_about_a_version_that_is_not_durable() {
+    found_unaided(|plan| plan.counter_clients > 0, REPLIES_EARLY, &["a counter has gone back"]);
 }

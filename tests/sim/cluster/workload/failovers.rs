@@ -6,7 +6,7 @@
 //! - those of `led_copied` are in the table, and in the Raft table that its trigger fills.
 
 use super::{Told, number, read};
-use crate::cluster::{client::Client, trace::Trace};
+use crate::cluster::{client::Client, machines::Door, members::are_followers_in_sync, trace::Trace};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,13 @@ const SYNC: &str = "led_sync";
 const COPIED: &str = "led_copied";
 const COPIES: &str = "led_copies";
 pub const TABLES: [&str; 3] = [ASYNC, SYNC, COPIED];
-const BETWEEN_CHANGES_MILLIS_MAX: u64 = 4000;
+/// The trace counts the attempts under this name.
+pub const INSERTS: &str = "leader-follower inserts";
+/// Each group has its own clients. A cut-off leader can write only the first, and the second would keep its client waiting.
+pub const GROUPS: [&[&str]; 2] = [&[ASYNC], &[SYNC, COPIED]];
+/// A schema change through a node that is cut off would otherwise last as long as the partition.
+const CHANGE_WAIT_MAX: Duration = Duration::from_secs(2);
+const BETWEEN_CHANGES_MILLIS_MAX: u64 = 2500;
 
 /// What clients were told of their transactions, by table and by the first of the two keys.
 #[derive(Default)]
@@ -42,29 +48,35 @@ pub fn setup() -> Vec<String> {
     ]
 }
 
-/// Mostly the table that a cut-off leader can write: the others keep its client waiting.
-fn draw_table(client: &mut Client) -> &'static str {
-    TABLES.get(client.random.below(6) as usize).copied().unwrap_or(ASYNC)
+/// Whether a partition would fork the log of `led_async` at this core: it leads the table, and a follower could take over.
+pub fn can_diverge(door: &Door) -> bool {
+    let shard = door.coordinator.shard();
+    let (catalog, topology) = (shard.catalog(), shard.control().topology());
+    let keyspace = catalog.tables().find(|table| table.name == ASYNC).and_then(|it| catalog.keyspace(it.keyspace));
+    let mut partitions = keyspace.into_iter().flat_map(|keyspace| keyspace.partitions());
+    are_followers_in_sync(door)
+        && partitions.any(|it| shard.tablets().peek(it.tablet).is_some() && topology.places(it.tablet).count() > 2)
 }
 
 /// Rewrites a table, or creates or drops its index.
-pub async fn change_schema(client: &mut Client) {
-    let table = draw_table(client);
-    let change = match client.random.below(4) {
-        0 => format!("ALTER TABLE {table} ALTER v TYPE numeric"),
-        1 => format!("ALTER TABLE {table} ALTER v TYPE int"),
-        2 => format!("CREATE INDEX IF NOT EXISTS {table}_by_v ON {table} (v)"),
+pub async fn change_schema(table: &str, client: &mut Client) {
+    // With USING, the table is rewritten even if the column has that type already.
+    let change = match client.random.below(6) {
+        0 | 1 => format!("ALTER TABLE {table} ALTER v TYPE numeric USING v + 1"),
+        2 | 3 => format!("ALTER TABLE {table} ALTER v TYPE int USING v + 1"),
+        4 => format!("CREATE INDEX IF NOT EXISTS {table}_by_v ON {table} (v)"),
         _ => format!("DROP INDEX IF EXISTS {table}_by_v"),
     };
     // The check allows for either outcome.
-    let _ = client.run(&change).await;
+    let _ = client.env.clone().timeout(CHANGE_WAIT_MAX, client.run(&change)).await;
     client.disconnect();
     client.env.sleep(Duration::from_millis(client.random.below(BETWEEN_CHANGES_MILLIS_MAX))).await;
 }
 
 impl Failovers {
-    pub async fn insert(&self, item: i64, client: &mut Client) {
-        let (table, first) = (draw_table(client), 2 * item);
+    pub async fn insert(&self, table: &'static str, item: i64, client: &mut Client, trace: &Trace) {
+        trace.count(INSERTS, 1);
+        let first = 2 * item;
         let answer = client.run(&format!("INSERT INTO {table} VALUES ({first}, 0), ({}, 1)", first + 1)).await;
         self.told.borrow_mut().insert((table, first), Told::of(&answer));
     }

@@ -225,12 +225,13 @@ impl Workload {
     }
 
     /// The life of a client that writes to leader-follower tables through one node. Without a node, it changes their schemas.
-    pub async fn write_to_leaders(self: Rc<Self>, mut client: Client) {
+    pub async fn write_to_leaders(self: Rc<Self>, mut client: Client, tables: &'static [&'static str]) {
         while !self.stopped.get() {
-            self.env.sleep(Duration::from_millis(1 + client.random.below(400))).await;
+            self.env.sleep(Duration::from_millis(1 + client.random.below(800))).await;
+            let table = tables[client.random.below(tables.len() as u64) as usize];
             match client.only {
-                Some(_) => self.failovers.insert(self.next(), &mut client).await,
-                None => failovers::change_schema(&mut client).await,
+                Some(_) => self.failovers.insert(table, self.next(), &mut client, &self.trace).await,
+                None => failovers::change_schema(table, &mut client).await,
             }
         }
     }
