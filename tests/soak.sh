@@ -12,15 +12,20 @@ run() { cargo test --workspace --profile checked --test "$@" --show-output; }
 export DISTDB_THOROUGH=1
 status=0
 
-# Commits in one round, bulk loads, read shortcuts, hot rows, batches and cached plans under faults, from a seed on and for so many seconds. A process runs few
-# seeds, because a simulated node that was switched off leaves memory behind.
+# Commits in one round, bulk loads, read shortcuts, hot rows, batches and cached plans under faults, from a seed on and for so many seconds.
 shortcuts() {
-  local seed=$1 until=$((SECONDS + $2)) tests=(whole_under_faults durable_under_faults shortcuts_hold_under_faults)
+  local tests=(whole_under_faults durable_under_faults shortcuts_hold_under_faults)
   tests+=(increment_under_faults linearizable_under_faults faults_take_effect_once cached_plans_follow_the_changes)
   tests+=(cancelled_under_faults a_replica_stays_exactly)
   tests+=(change_their_replication_under_faults)
   tests+=(rules_and_losers_hold_under_faults)
   tests+=(any_zone_is_lost_under_faults)
+  scenarios "$1" "$2" "${tests[@]}"
+}
+
+# scenarios SEED SECONDS TEST...: a process runs few seeds, because a simulated node that was switched off leaves memory behind.
+scenarios() {
+  local seed=$1 until=$((SECONDS + $2)) tests=("${@:3}")
   while ((SECONDS < until)); do
     if ! DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --quiet --workspace --profile checked --lib -- "${tests[@]}"; then
       echo "Again: DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --workspace --profile checked --lib -- ${tests[*]}"
@@ -78,6 +83,7 @@ case "${1:-30}" in
       DISTDB_IO_ERRORS=$((minutes * 60)) DISTDB_DAMAGES=$((minutes * 60)) run crash -- --skip cluster || status=1
     DISTDB_CLUSTER_SECONDS=$((minutes * 24)) DISTDB_CLUSTER_LARGE_EVERY=10 run crash -- cluster || status=1
     shortcuts $((now * 10000)) $((minutes * 10)) || status=1
+    scenarios $((now * 10000)) $((minutes * 8)) a_database_outlives || status=1
     DISTDB_HISTORY_SEEDS=$minutes cargo test --workspace --profile checked --lib -- history_tests || status=1
     DISTDB_GENERATOR_FIRST=$now DISTDB_GENERATOR_SEEDS=$((minutes * 60)) run node -- generator::no_statement || status=1
     DISTDB_PARSER_FIRST=$now DISTDB_PARSER_SEEDS=$((minutes * 500)) run node -- generator::parsers || status=1

@@ -55,6 +55,12 @@ impl Client {
         machine.door(self.random.below(machine.cores.get().into()) as u16)
     }
 
+    /// Whether its connection has got a warning since the last call.
+    #[cfg(test)]
+    pub fn take_warning(&self) -> bool {
+        self.connection.as_ref().is_some_and(Connection::take_warning)
+    }
+
     /// Hangs up.
     pub fn disconnect(&mut self) {
         self.connection = None;

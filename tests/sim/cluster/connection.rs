@@ -84,6 +84,13 @@ impl Connection {
         self.session.borrow().is_some()
     }
 
+    /// Whether the session has sent a warning since the last call.
+    #[cfg(test)]
+    pub fn take_warning(&self) -> bool {
+        let notices = self.session.borrow_mut().as_mut().map(Session::take_notices);
+        notices.into_iter().flatten().any(|notice| notice.severity == "WARNING")
+    }
+
     /// Runs statements. After an unknown outcome by silence the connection is closed.
     pub async fn run(&self, text: &str) -> Answer {
         let Some(mut session) = self.session.take() else {

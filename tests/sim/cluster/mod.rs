@@ -49,6 +49,8 @@ mod key_value_tests;
 mod late_write_tests;
 #[cfg(test)]
 mod leader_tests;
+#[cfg(test)]
+mod lifecycle;
 mod limits;
 mod linearizable;
 #[cfg(test)]

@@ -76,6 +76,12 @@ impl Trace {
         self.0.violations.borrow_mut().push(what);
     }
 
+    /// Whether the run has failed already.
+    #[cfg(test)]
+    pub fn has_violations(&self) -> bool {
+        !self.0.violations.borrow().is_empty()
+    }
+
     /// Counts something that happened.
     pub fn count(&self, what: &'static str, times: u64) {
         *self.0.counts.borrow_mut().entry(what).or_default() += times;
