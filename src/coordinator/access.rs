@@ -7,9 +7,11 @@ use super::{
     jobs::change_catalog,
     key_value::namespace_table,
     state::{
-        audit::{AuditEvent, AuditKind},
+        access::{
+            audit::{AuditEvent, AuditKind},
+            identity::{Principal, User},
+        },
         connection::UNIX_TO_2000_MICROS,
-        identity::{Principal, User},
     },
 };
 use crate::{

@@ -69,15 +69,13 @@ pub use session::{
     tag::Tag,
 };
 pub use state::connection::UNIX_TO_2000_MICROS;
-pub use state::zone_survival::ZoneLoss;
+pub use state::status::zone_survival::ZoneLoss;
 pub use state::{
+    access::{audit::AuditKind, identity::Principal, node_access::NodeAccess},
     activity::TlsInfo,
-    audit::AuditKind,
     connection::{Notice, Startup},
-    identity::Principal,
-    node_access::NodeAccess,
-    report::PartitionInfo,
     shared::Metrics,
+    status::report::PartitionInfo,
 };
 pub use verify::{Finding, FindingKind, VerifyScope, VerifyStep};
 

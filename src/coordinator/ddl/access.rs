@@ -3,7 +3,7 @@
 use crate::{
     base::{boxed::boxed, features::Feature},
     catalog::{Catalog, Object, Privileges, Verifier},
-    coordinator::{execution::Execution, state::audit::AuditKind},
+    coordinator::{execution::Execution, state::access::audit::AuditKind},
     error::Result,
     sql::{
         access, define::Define, edit::dependent_indexes::of_dropped_configurations, parse::Parsed,

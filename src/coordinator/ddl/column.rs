@@ -17,7 +17,7 @@ use crate::{
         value::Value,
     },
     catalog::{Catalog, Column, Identity, Node, Sequence, StoredSql, Table},
-    coordinator::{execution::Execution, state::replica_constraints},
+    coordinator::{execution::Execution, state::transaction::replica_constraints},
     error::{Error, Result},
     sql::{
         bind::{

@@ -7,8 +7,11 @@
 use crate::{
     base::{boxed::boxed, value::Value},
     coordinator::{
-        execution::{Execution, pinned, plan::CachedPlan},
-        state::{checkpoint::Checkpoint, connection::Connection},
+        execution::{
+            Execution,
+            plan::{CachedPlan, pinned},
+        },
+        state::{connection::Connection, transaction::checkpoint::Checkpoint},
     },
     error::Result,
     kv::{CatalogLocks, concurrent_change},

@@ -7,7 +7,7 @@ use super::{
     edit::{bound, change_table, current_table, new_storage},
     restricted::Restriction,
 };
-pub use crate::coordinator::state::replica_constraints::contains_nulls;
+pub use crate::coordinator::state::transaction::replica_constraints::contains_nulls;
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -20,7 +20,7 @@ use crate::{
     catalog::{Catalog, Object, Table},
     coordinator::execution::{
         Execution,
-        gather::{Place, Query},
+        query::gather::{Place, Query},
         write::{end_load, fail_load, layout, send_packs},
     },
     error::{Error, Result},

@@ -17,7 +17,7 @@ use crate::{
         sqlstate::SqlState,
     },
     catalog::{Catalog, Deferral, Index, IndexMethod, IndexState, Object, Table, recorded::unenforced_keys_to},
-    coordinator::{dml, execution::Execution, state::subtransaction::Subtransaction},
+    coordinator::{dml, execution::Execution, state::transaction::subtransaction::Subtransaction},
     error::{Error, Result},
     sql::{
         bind::{

@@ -37,7 +37,7 @@ pub(crate) mod temporary;
 use crate::{
     base::{boxed::boxed, features::Feature, sqlstate::SqlState, value::Value},
     catalog::{Catalog, ObjectKind, defaults},
-    coordinator::execution::{Execution, plan::CachedPlan, tables_in_use},
+    coordinator::execution::{Execution, nested::tables_in_use, plan::CachedPlan},
     error::{Error, Result},
     kv::CatalogAccess,
     sql::{
@@ -105,7 +105,7 @@ async fn attempt(
         temporary::follow_others(execution, &before)?;
     }
     if matches!(tag_of(define), "ALTER SEQUENCE" | "ALTER TABLE" | "TRUNCATE TABLE") {
-        boxed(super::execution::sequence_changes::lock_altered(execution.connection, &before)).await?;
+        boxed(super::execution::sequences::sequence_changes::lock_altered(execution.connection, &before)).await?;
     }
     boxed(older_definitions::keep_meanings(execution, &before)).await?;
     tables_in_use::check_unchanged(execution, &before, &tag)?;

@@ -10,7 +10,7 @@ use crate::{
     catalog::{Database, Defaults, Locale, Object, Schema},
     coordinator::{
         execution::{Execution, nested, plan::CachedPlan},
-        state::cluster_activity::ClusterActivity,
+        state::activity::cluster_activity::ClusterActivity,
     },
     error::{Error, Result},
     rpc::{Stop, activity::ActivityRequest},

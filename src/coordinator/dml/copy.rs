@@ -26,10 +26,8 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
-            gather::Query,
-            kept::Kept,
+            query::{gather::Query, kept::Kept, subplans::statement_context},
             read::point_read,
-            subplans::statement_context,
             write::{end_load, fail_load, layout, loader_for, send_packs},
         },
         state::shared::Core,

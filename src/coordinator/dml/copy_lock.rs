@@ -9,7 +9,7 @@ use crate::{
         execution::{
             Execution,
             admission::{Admitted, Entry, admit},
-            locking::locks_of,
+            host::locking::locks_of,
             plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
         },
         state::connection::Connection,

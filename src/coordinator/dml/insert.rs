@@ -5,8 +5,7 @@ use crate::{
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
-        gather::Query,
-        kept::Kept,
+        query::{gather::Query, kept::Kept},
         write::{ROWS_BETWEEN_YIELDS, batch_for, deliver_writes, end_load, fail_load, hold_table, layout, send_packs},
     },
     error::Result,

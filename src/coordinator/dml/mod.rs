@@ -39,8 +39,8 @@ use crate::{
             Admitted,
             clock::{before_nested_reads, reads_latest},
         },
-        kept::Kept,
-        visibility::restart_command,
+        nested::visibility::restart_command,
+        query::kept::Kept,
     },
     error::{Error, Result},
     sql::{

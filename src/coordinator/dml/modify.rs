@@ -14,8 +14,7 @@ use crate::{
     catalog::{Table, trigger::TriggerEvent},
     coordinator::execution::{
         Execution,
-        gather::targets_of,
-        kept::Kept,
+        query::{gather::targets_of, kept::Kept},
         write::{batch_for, route_writes, send_writes},
     },
     error::Result,

@@ -13,9 +13,8 @@ use crate::{
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
-        held_rows::before_effect,
-        kept::Kept,
-        nested::deeper,
+        nested::{deeper, held_rows::before_effect},
+        query::kept::Kept,
         write::{batch_for, deliver_writes, layout},
     },
     error::{Error, Result},

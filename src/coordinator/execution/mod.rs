@@ -4,53 +4,18 @@
 //! portals, and it neither retries a statement nor ends an explicit transaction: the session does that.
 
 pub mod admission;
-pub(crate) mod backend;
-pub(crate) mod batched;
-mod conflict_views;
-pub(crate) mod current_of;
-pub(crate) mod domains;
-pub mod explain;
-pub mod gather;
-pub(super) mod given_statistics;
-pub mod held_rows;
 pub mod host;
-pub(crate) mod inner_plan;
-pub mod kept;
-pub(crate) mod key_batches;
-pub(crate) mod locking;
-mod merging;
 pub mod multi;
-mod multi_views;
 pub mod nested;
-mod nested_retry;
-mod node_views;
-pub(crate) mod outcomes;
-mod past;
-pub(crate) mod pinned;
-pub(crate) mod pipelined;
 pub mod plan;
-pub(crate) mod plan_size;
 pub(crate) mod program;
+pub mod query;
 pub mod read;
-mod reroute;
-mod rounds;
 pub mod sample;
-pub(crate) mod sequence_changes;
-pub(crate) mod sequences;
-mod server_views;
+pub mod sequences;
 pub mod settings;
-pub(crate) mod shared_blocks;
-pub(crate) mod short;
 pub(crate) mod stages;
-pub mod stamp;
-pub(crate) mod starter;
-pub(crate) mod statistics_views;
-pub mod subplans;
-pub mod tables_in_use;
-pub(crate) mod utility;
-mod views;
-pub mod visibility;
-pub(crate) mod with_rows;
+pub mod views;
 pub mod write;
 
 use crate::{
@@ -68,8 +33,10 @@ use crate::{
     txn::{ReadView, SchemaVersion},
 };
 use admission::{Admission, followers};
-use explain::Watch;
-use gather::{Place, Query};
+use query::{
+    explain::Watch,
+    gather::{Place, Query},
+};
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 /// Between the seeds of two statements: odd, so that none comes twice.
@@ -101,17 +68,17 @@ pub struct StatementState {
     pub depth: u32,
     /// When the outermost of them came, in microseconds since the Unix epoch.
     pub outer_micros: Option<i64>,
-    pub visibility: visibility::Visibility,
+    pub visibility: nested::visibility::Visibility,
     /// The tables that it and the statements around it read or write. No nested statement may redefine them.
     pub tables_in_use: Vec<TableId>,
     /// Serves the reads of its data-modifying WITH queries.
-    pub with_queries: Option<std::rc::Weak<dyn with_rows::WithQueries>>,
+    pub with_queries: Option<std::rc::Weak<dyn query::with_rows::WithQueries>>,
     /// How many statement numbers those queries have taken for reads that succeeded.
     pub with_statements: u32,
     /// Present in CALL or DO if that may end its transaction. Once it has, it cannot be run again.
     pub has_ended_transaction: Option<Rc<Cell<bool>>>,
     /// In the body of a routine: the rows that it has inserted and not sent yet.
-    pub held_rows: Option<Rc<held_rows::HeldRows>>,
+    pub held_rows: Option<Rc<nested::held_rows::HeldRows>>,
     /// It is the body of a trigger that runs ahead of its turn: see [`nested::TriggerCall::is_tentative`].
     pub is_tentative: bool,
 }
@@ -373,8 +340,8 @@ impl Execution<'_> {
                 self.count_op(&catalog, table, &row_key);
             }
         }
-        query.visibility = visibility::QueryVisibility::of(self);
-        query.follows_moves = reroute::is_allowed(self.connection, &view);
+        query.visibility = nested::visibility::QueryVisibility::of(self);
+        query.follows_moves = query::reroute::is_allowed(self.connection, &view);
         query.followers = followers::Followers::of(self);
         query.reads_directly = !query.is_watched() && query.followers.is_none() && read::may_read_directly(self, &view);
         (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());

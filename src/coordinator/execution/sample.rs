@@ -4,7 +4,7 @@ use super::Execution;
 use crate::{
     base::{ids::ColumnId, limits::SIZE_SAMPLES_MAX},
     catalog::{Catalog, ColumnStatistics, Table, TableStatistics},
-    coordinator::state::{live::tell_now, shared::Core},
+    coordinator::state::{activity::live::tell_now, shared::Core},
     error::Result,
     sql::{
         plan::{Gather, Node, Scan, Targets},

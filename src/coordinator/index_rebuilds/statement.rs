@@ -6,8 +6,8 @@ use crate::{
         Session,
         ddl::concurrent::REBUILDER,
         state::{
+            access::identity::Principal,
             connection::{Connection, Startup},
-            identity::Principal,
             shared::Core,
         },
     },

@@ -12,7 +12,7 @@ use crate::{
             Execution, READ_TRIES_MAX,
             sample::{TableSample, sample_table, store_statistics},
         },
-        state::live::tell_now,
+        state::activity::live::tell_now,
     },
     error::{Error, Result},
     sql::utility::AnalyzeTable,

@@ -1,6 +1,6 @@
 //! Automatic ANALYZE.
 //!
-//! The first core gathers the statistics of a table anew when enough of its rows have changed (`state/live.rs`): one table at a
+//! The first core gathers the statistics of a table anew when enough of its rows have changed (`state/activity/live.rs`): one table at a
 //! time, each at most once in [`PAUSE`], in the background class. Tables without statistics are analyzed when the node starts.
 
 use super::analyze::analyze;
@@ -13,9 +13,9 @@ use crate::{
     coordinator::{
         execution::{Execution, StatementState},
         state::{
+            access::identity::Principal,
+            activity::live::report_row_counts,
             connection::{Connection, Startup},
-            identity::Principal,
-            live::report_row_counts,
             shared::Core,
         },
     },

@@ -7,8 +7,8 @@ use crate::{
     catalog::Catalog,
     cluster::{self, Feature, Topology, Usage, proto::PartitionOps},
     coordinator::state::{
-        report::{ANSWER_MAX, ask_all_cores},
         shared::Core,
+        status::report::{ANSWER_MAX, ask_all_cores},
     },
     error::Result,
     rpc::calls,

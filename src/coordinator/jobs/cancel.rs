@@ -11,7 +11,7 @@ use crate::{
     },
     catalog::{Catalog, Keyspace, repartition, replacement},
     cluster::{Change, Job, JobId, Topology},
-    coordinator::state::{job_list, shared::Core},
+    coordinator::state::{shared::Core, status::job_list},
     error::{Effect, Result},
     rpc::calls,
     txn::Broken,

@@ -8,8 +8,8 @@ use crate::{
         proto::{LoadReport, OpsFilter, Proto},
     },
     coordinator::state::{
-        report::{ANSWER_MAX, ask_all_cores},
         shared::Core,
+        status::report::{ANSWER_MAX, ask_all_cores},
     },
     kv::DistinctKeys,
     rpc::calls,

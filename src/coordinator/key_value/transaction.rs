@@ -34,7 +34,7 @@ use crate::{
     catalog::Catalog,
     coordinator::{
         Coordinator,
-        state::visibility::{Made, Newer},
+        state::transaction::visibility::{Made, Newer},
     },
     error::{Effect, Error, Result},
     kv::{self, Kv, WriteBatch},

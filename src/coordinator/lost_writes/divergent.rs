@@ -21,8 +21,8 @@ use crate::{
         Session, Startup,
         jobs::{POLL, change_catalog, retry_after, running},
         state::{
+            access::identity::Principal,
             connection::{Connection, UNIX_TO_2000_MICROS},
-            identity::Principal,
             shared::Core,
         },
     },

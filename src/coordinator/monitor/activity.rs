@@ -8,7 +8,7 @@ use crate::{
         sqlstate::SqlState,
     },
     catalog::Object,
-    coordinator::state::cluster_activity::ClusterActivity,
+    coordinator::state::activity::cluster_activity::ClusterActivity,
     error::{Error, Result},
     rpc::{
         Stop,

@@ -4,8 +4,8 @@ use crate::{
     base::ids::NodeId,
     cluster::proto::{History, HistoryRequest, Proto, Sample},
     coordinator::state::{
-        report::{ANSWER_MAX, ask_nodes},
         shared::Core,
+        status::report::{ANSWER_MAX, ask_nodes},
     },
     error::Result,
     observe::SAMPLE_MILLIS,

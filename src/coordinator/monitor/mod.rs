@@ -11,7 +11,7 @@ pub use statistics::Statistics;
 pub use stop::StopCheck;
 pub use storage::StorageListing;
 
-use super::state::{report::ask_all_cores, shared::Core};
+use super::state::{shared::Core, status::report::ask_all_cores};
 use crate::{
     base::{
         boxed::{Boxed, boxed},
@@ -146,7 +146,8 @@ impl Monitor {
 
     /// The moves of replicas and rows that this core knows of.
     pub fn jobs(&self) -> Vec<Job> {
-        let jobs = super::state::job_list::list(&self.0.shard.catalog(), &self.0.shard.control().topology(), None);
+        let jobs =
+            super::state::status::job_list::list(&self.0.shard.catalog(), &self.0.shard.control().topology(), None);
         jobs.into_iter().map(|(_, job)| job).collect()
     }
 

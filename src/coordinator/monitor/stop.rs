@@ -9,8 +9,8 @@ use crate::{
     },
     cluster::{Mode, Place, Tablet},
     coordinator::state::{
-        report::{ANSWER_MAX, ClusterReport, ask_all_cores},
         shared::Core,
+        status::report::{ANSWER_MAX, ClusterReport, ask_all_cores},
     },
     replication::multi::AppliedSet,
     rpc::calls,

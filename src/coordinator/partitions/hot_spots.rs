@@ -20,7 +20,7 @@ use crate::{
             hot_spots::Repartitioning,
             load::{self, ColdRule, HotRule, Load},
         },
-        state::report::{ANSWER_MAX, ask_all_cores},
+        state::status::report::{ANSWER_MAX, ask_all_cores},
     },
     error::{Effect, Error, Result},
     kv::quorum::{Consistency, Quorums},

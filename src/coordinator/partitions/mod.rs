@@ -14,9 +14,11 @@ pub use name::TableName;
 pub use repair::{Convergence, Fingerprints};
 
 use super::state::{
-    job_list::{self, JobStatus},
-    report::{ClusterReport, PartitionInfo},
     shared::Core,
+    status::{
+        job_list::{self, JobStatus},
+        report::{ClusterReport, PartitionInfo},
+    },
 };
 use crate::{
     base::{

@@ -21,10 +21,12 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
-            held_rows::{HeldRows, before_effect},
-            kept::row_store,
-            nested::{self, TriggerCall, with_stack},
-            visibility,
+            nested::{
+                self, TriggerCall,
+                held_rows::{HeldRows, before_effect},
+                visibility, with_stack,
+            },
+            query::kept::row_store,
         },
         state::connection::Connection,
     },

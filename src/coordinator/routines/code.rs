@@ -16,11 +16,13 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
-            plan::CachedPlan,
-            plan_size::{kept_bytes, tree_bytes},
-            stamp::CatalogStamp,
+            plan::{
+                CachedPlan,
+                plan_size::{kept_bytes, tree_bytes},
+                stamp::CatalogStamp,
+            },
         },
-        state::{connection::Connection, session_memory::Cached},
+        state::{connection::Connection, shared::session_memory::Cached},
     },
     error::{Error, Result},
     sql::{

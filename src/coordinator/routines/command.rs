@@ -11,7 +11,12 @@ use crate::{
     coordinator::{
         ddl::run_define_with,
         dml::{run_change, set_constraints},
-        execution::{Execution, explain::run_explain, kept::Kept, plan::CachedPlan, utility},
+        execution::{
+            Execution,
+            nested::utility,
+            plan::CachedPlan,
+            query::{explain::run_explain, kept::Kept},
+        },
         vacuum::maintain,
     },
     error::{Error, Result},

@@ -5,9 +5,8 @@ use crate::{
     base::{batch::value_bytes, limits, sqlstate::SqlState, value::Value},
     coordinator::execution::{
         Execution,
-        nested::{CURSOR_ROWS, Cursor},
-        plan_size::plan_bytes,
-        tables_in_use::note_cursor,
+        nested::{CURSOR_ROWS, Cursor, tables_in_use::note_cursor},
+        plan::plan_size::plan_bytes,
     },
     error::{Error, Result},
     sql::syntax::program::{Rows, Sql, Target},

@@ -8,10 +8,10 @@ use super::{
 use crate::{
     base::{sqlstate::SqlState, types::TypeKind, value::Value},
     coordinator::{
-        execution::{held_rows::before_effect, nested::send_notices},
+        execution::nested::{held_rows::before_effect, send_notices},
         state::{
             connection::{Connection, Notice},
-            subtransaction::Subtransaction,
+            transaction::subtransaction::Subtransaction,
         },
     },
     error::{Effect, Error, Result},

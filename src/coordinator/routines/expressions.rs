@@ -11,7 +11,10 @@ use super::{
 };
 use crate::{
     base::{boxed::boxed, sqlstate::SqlState, steps, types::DataType, value::Value},
-    coordinator::execution::{held_rows::before_effect, nested::ALL_ROWS, pinned, plan::CachedPlan, visibility},
+    coordinator::execution::{
+        nested::{ALL_ROWS, held_rows::before_effect, visibility},
+        plan::{CachedPlan, pinned},
+    },
     error::{Error, Result},
     sql::{
         execute::memory::Held,

@@ -23,7 +23,7 @@ use crate::{
         types::{Collation, DataType, DeclaredType, TypeKind},
         value::Value,
     },
-    coordinator::execution::{Execution, kept::row_store, nested::ALL_ROWS, plan::CachedPlan},
+    coordinator::execution::{Execution, nested::ALL_ROWS, plan::CachedPlan, query::kept::row_store},
     error::{Error, Result},
     fragment::scratch::RowStore,
     sql::{

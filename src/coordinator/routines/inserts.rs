@@ -1,4 +1,4 @@
-//! Holds the rows of a routine's INSERT statements, once it has run many (`execution/held_rows.rs`).
+//! Holds the rows of a routine's INSERT statements, once it has run many (`execution/nested/held_rows.rs`).
 
 use super::frame::Frame;
 use crate::{
@@ -6,8 +6,10 @@ use crate::{
         dml::writes_to_hold,
         execution::{
             admission::ahead::admit_ahead,
-            held_rows::{HeldRow, RUNS_BEFORE_HOLDING, before_effect},
-            visibility,
+            nested::{
+                held_rows::{HeldRow, RUNS_BEFORE_HOLDING, before_effect},
+                visibility,
+            },
         },
     },
     error::Result,

@@ -13,8 +13,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::{Array, Value},
     },
-    coordinator::execution::held_rows::send_held_rows,
-    coordinator::execution::nested::ALL_ROWS,
+    coordinator::execution::nested::{ALL_ROWS, held_rows::send_held_rows},
     error::{Error, Result},
     sql::syntax::program::{LoopKind, Sql, Step, Target},
 };

@@ -29,12 +29,10 @@ use super::{
     execution::{
         Execution,
         admission::Admitted,
-        domains::DomainChecks,
         host::{Runtime, Served},
-        kept::Kept,
-        nested::{Cursor, TriggerCall},
+        nested::{Cursor, TriggerCall, domains::DomainChecks},
         plan::CachedPlan,
-        subplans::run_when_needed,
+        query::{kept::Kept, subplans::run_when_needed},
     },
 };
 use crate::{
@@ -65,7 +63,7 @@ impl Runtime for Routines {
                 Box::pin(run_when_needed(execution, number, context, is_early))
             }
             HostCall::WithRows { number, read } => {
-                Box::pin(super::execution::with_rows::serve(execution, number, read))
+                Box::pin(super::execution::query::with_rows::serve(execution, number, read))
             }
             HostCall::Routine(call) => Box::pin(call::call_routine(self, execution, call)),
             HostCall::ChangeSetting => {
@@ -73,14 +71,14 @@ impl Runtime for Routines {
             }
             HostCall::SetRows(set) => Box::pin(rows::next_of_set(set)),
             HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),
-            HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),
+            HostCall::Transaction(call) => Box::pin(super::execution::host::locking::serve(execution, call)),
             HostCall::TriggerDepth => Box::pin(std::future::ready(Ok(Value::Int4(self.trigger_depth.get())))),
-            HostCall::Backend(call) => Box::pin(super::execution::backend::serve(execution, call)),
+            HostCall::Backend(call) => Box::pin(super::execution::host::backend::serve(execution, call)),
             HostCall::RestoreStatistics { pairs, is_of_column } => {
-                Box::pin(super::execution::given_statistics::restore(execution, pairs, is_of_column))
+                Box::pin(super::execution::host::given_statistics::restore(execution, pairs, is_of_column))
             }
-            HostCall::Outcome(call) => Box::pin(super::execution::outcomes::serve(execution, call)),
-            HostCall::Cursor(wanted) => Box::pin(super::execution::current_of::serve(execution, wanted)),
+            HostCall::Outcome(call) => Box::pin(super::execution::host::outcomes::serve(execution, call)),
+            HostCall::Cursor(wanted) => Box::pin(super::execution::host::current_of::serve(execution, wanted)),
             HostCall::RandomBytes(count) => {
                 let mut bytes = vec![0; count];
                 execution.connection.core.shard.env().fill_random(&mut bytes);

@@ -5,7 +5,7 @@ use crate::{
         types::{DataType, RowField, TypeCatalog, TypeKind},
         value::Value,
     },
-    coordinator::{execution::stamp::CatalogStamp, state::connection::Connection},
+    coordinator::{execution::plan::stamp::CatalogStamp, state::connection::Connection},
     error::Result,
 };
 use std::{cell::RefCell, sync::Arc};

@@ -8,7 +8,7 @@ use crate::{
     base::{batch::Batch, boxed::boxed, sqlstate::SqlState, types::DataType, value::Value},
     coordinator::execution::{
         Execution,
-        locking::without_changed_rows,
+        host::locking::without_changed_rows,
         nested::{self, Cursor, row_of},
         plan::CachedPlan,
     },

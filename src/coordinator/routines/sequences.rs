@@ -7,10 +7,8 @@ use crate::{
         sequence::{Sequence, SequenceValue},
     },
     coordinator::{
-        execution::{
-            sequence_changes::set_value,
-            sequences::{current_state, exhausted, next_values, take_value},
-            shared_blocks::Run,
+        execution::sequences::{
+            current_state, exhausted, next_values, sequence_changes::set_value, shared_blocks::Run, take_value,
         },
         state::{connection::Connection, drawn::SessionSequences},
     },

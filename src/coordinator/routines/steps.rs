@@ -12,10 +12,7 @@ use super::{
 };
 use crate::{
     base::{boxed::boxed, sqlstate::SqlState, value::Value},
-    coordinator::execution::{
-        held_rows::before_effect,
-        nested::{ALL_ROWS, with_stack},
-    },
+    coordinator::execution::nested::{ALL_ROWS, held_rows::before_effect, with_stack},
     error::{Error, Result},
     sql::{
         access::Need,

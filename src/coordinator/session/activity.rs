@@ -5,11 +5,12 @@
 use super::{Session, prepared::Prepared};
 use crate::{
     base::{fiber, ids::IndexId, text::cut_to_bytes, types::DataType, value::Value},
-    coordinator::execution::plan_size::plans_of,
-    coordinator::state::{
-        activity::{OwnObjects, Running, ScanKey},
-        connection::{Connection, UNIX_TO_2000_MICROS},
-        statements::StatementKey,
+    coordinator::{
+        execution::plan::plan_size::plans_of,
+        state::{
+            activity::{OwnObjects, Running, ScanKey, statements::StatementKey},
+            connection::{Connection, UNIX_TO_2000_MICROS},
+        },
     },
     sql::{
         parse::normalize::{self, Constants, SHOWN_BYTES_MAX},

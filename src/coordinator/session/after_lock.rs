@@ -1,4 +1,4 @@
-//! The points at which a snapshot follows a lock (`state/granted.rs`): only between the client's statements, and never under an
+//! The points at which a snapshot follows a lock (`state/locks/granted.rs`): only between the client's statements, and never under an
 //! open cursor.
 
 use super::{Session, prepared::Prepared};

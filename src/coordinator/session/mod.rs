@@ -40,13 +40,13 @@ use crate::{
         execution::{
             Execution, StatementState,
             admission::{Clock, Entry},
-            kept::Kept,
+            query::kept::Kept,
         },
         routines::Routines,
         state::{
             cancel::Timer,
             connection::{Connection, Notice},
-            plan_cache::PlanHit,
+            shared::plan_cache::PlanHit,
         },
     },
     error::{Error, Result},

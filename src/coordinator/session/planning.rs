@@ -1,11 +1,11 @@
-//! Prepares the text of a client's statement, with a plan from the core's cache (`state/plan_cache.rs`) or a new one.
+//! Prepares the text of a client's statement, with a plan from the core's cache (`state/shared/plan_cache.rs`) or a new one.
 
 use super::{Session, prepared::Prepared};
 use crate::{
     base::boxed::boxed,
     coordinator::{
         execution::plan::CachedPlan,
-        state::plan_cache::{PlanHit, PlanKey, SharedPlan},
+        state::shared::plan_cache::{PlanHit, PlanKey, SharedPlan},
     },
     error::Result,
     sql::{

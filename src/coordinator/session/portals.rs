@@ -6,8 +6,8 @@ use super::{prepared::Prepared, run::Run, scroll::Scroll};
 use crate::{
     base::{sqlstate::SqlState, value::Value},
     coordinator::{
-        execution::kept::Kept,
-        state::{
+        execution::query::kept::Kept,
+        state::transaction::{
             cursor_rows::{CursorRow, Passed},
             open_cursors::CursorUse,
         },

@@ -7,11 +7,8 @@ use crate::{
         types::{DataType, TypeCatalog},
     },
     coordinator::{
-        execution::{
-            plan::{CachedPlan, check_types},
-            plan_size::kept_bytes,
-        },
-        state::plan_cache::SharedPlan,
+        execution::plan::{CachedPlan, check_types, plan_size::kept_bytes},
+        state::shared::plan_cache::SharedPlan,
     },
     error::{Error, Result},
     sql::{

@@ -12,7 +12,7 @@ use crate::{
     },
     coordinator::{
         dml::copy::{CopyIn, abort_copy, feed_copy, finish_copy, next_of_copy},
-        state::audit::AuditKind,
+        state::access::audit::AuditKind,
     },
     error::{Error, Result},
 };

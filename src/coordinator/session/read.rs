@@ -1,14 +1,13 @@
-//! Attempts a client's query, which starts as a nested one does (`read.rs` in `execution`).
+//! Attempts a client's query, which starts as a nested one does (`execution/read/mod.rs`).
 
 use super::{Session, prepared::Prepared, protocol::Started, run::Run, tag::Tag};
 use crate::{
     base::{batch::Batch, value::Value},
     coordinator::execution::{
         admission::Admitted,
-        kept::Kept,
         nested::{locks_rows, may_write},
+        query::{kept::Kept, subplans::statement_context},
         read::{ReadRows, is_read, start_read},
-        subplans::statement_context,
     },
     error::{Error, Result},
     sql::plan::Statement,

@@ -21,7 +21,7 @@ use crate::{
             },
         },
         routines::is_raised,
-        state::{checkpoint::Checkpoint, connection::Connection},
+        state::{connection::Connection, transaction::checkpoint::Checkpoint},
     },
     error::{Effect, Error, Result},
     kv::{Level, closed},

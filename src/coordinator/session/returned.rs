@@ -3,7 +3,7 @@
 use super::{Session, portals::Portal, prepared::Prepared, run::Run, tag::Tag};
 use crate::{
     base::{limits, sqlstate::SqlState},
-    coordinator::execution::{nested::Cursor, plan_size::kept_bytes},
+    coordinator::execution::{nested::Cursor, plan::plan_size::kept_bytes},
     error::{Error, Result},
 };
 use std::{collections::BTreeMap, rc::Rc};

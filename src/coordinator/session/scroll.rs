@@ -5,7 +5,7 @@
 use crate::{
     base::batch::Batch,
     coordinator::{
-        execution::kept::{Kept, row_store},
+        execution::query::kept::{Kept, row_store},
         state::connection::Connection,
     },
     error::{Error, Result},

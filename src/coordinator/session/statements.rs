@@ -1,12 +1,12 @@
 //! The prepared statements of a session, by name.
 //!
 //! A syntax tree and its plan take hundreds of times the memory of their text, so the core may evict them
-//! (`state/session_memory.rs`). The statement is then prepared again from its [`Definition`] when the client next uses it.
+//! (`state/shared/session_memory.rs`). The statement is then prepared again from its [`Definition`] when the client next uses it.
 
 use super::{Session, activity::History, prepared::Prepared};
 use crate::{
     base::{boxed::boxed, sqlstate::SqlState, text::Style, types::DataType},
-    coordinator::{execution::plan::CachedPlan, state::session_memory::Cached},
+    coordinator::{execution::plan::CachedPlan, state::shared::session_memory::Cached},
     error::{Error, Result},
     sql::{execute::memory::Held, plan::Field},
 };

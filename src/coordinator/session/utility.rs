@@ -19,7 +19,7 @@ use crate::{
     },
     coordinator::{
         ddl::temporary,
-        execution::{kept::Kept, utility as nestable},
+        execution::{nested::utility as nestable, query::kept::Kept},
         state::settings::Modes,
     },
     error::{Error, Result},
@@ -283,7 +283,7 @@ fn show(session: &mut Session, name: Option<&str>, prepared: &Prepared) -> Resul
             .collect(),
         Some("jobs") => {
             let shard = &session.connection.core.shard;
-            crate::coordinator::state::job_list::list(&shard.catalog(), &shard.control().topology(), None)
+            crate::coordinator::state::status::job_list::list(&shard.catalog(), &shard.control().topology(), None)
                 .into_iter()
                 .map(|(_, job)| vec![job.job, job.state])
                 .collect()

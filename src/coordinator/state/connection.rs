@@ -1,20 +1,23 @@
 //! The part of a session that statements work with: its identity, settings, open transaction and notices.
 
 use super::{
+    access::{
+        audit::{AuditEvent, AuditKind},
+        identity::{Login, Principal},
+    },
     activity::{Client, SessionActivity},
-    advisory::AdvisoryLocks,
-    audit::{AuditEvent, AuditKind},
     cancel::Cancel,
-    granted::Granted,
-    identity::{Login, Principal},
+    locks::{advisory::AdvisoryLocks, granted::Granted},
     notices::Notices,
-    notifications::Listening,
     preemptible::Preemptible,
     replicas::ReplicaAccess,
     settings::Settings,
     shared::Core,
-    transaction::SessionTransaction,
-    visibility::{Made, Newer},
+    transaction::{
+        SessionTransaction,
+        notifications::Listening,
+        visibility::{Made, Newer},
+    },
 };
 use crate::{
     base::{
@@ -87,7 +90,7 @@ pub struct Connection {
     pub granted: Granted,
     pub listening: Listening,
     pub sequences: super::drawn::SessionSequences,
-    pub cursor_rows: super::cursor_rows::CursorRows,
+    pub cursor_rows: super::transaction::cursor_rows::CursorRows,
     pub temporary: super::temporary::Temporary,
     /// The owner of the SECURITY DEFINER function that is running.
     pub definer: Option<RoleId>,

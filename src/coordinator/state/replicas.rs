@@ -1,6 +1,6 @@
 //! How a session reads and writes multi-leader tables: its quorums and its token, and the writes that wait for a commit.
 
-use super::{deferred::DeferredWrites, settings::Consistency};
+use super::{settings::Consistency, transaction::deferred::DeferredWrites};
 use crate::{
     base::{session::SessionToken, sqlstate::SqlState},
     catalog::Table,

@@ -17,9 +17,9 @@ use crate::{
         execution::{Execution, StatementState, plan::with_bind_context},
         routines::Routines,
         state::{
+            access::identity::Principal,
             cancel::Timer,
             connection::{Connection, Startup},
-            identity::Principal,
             shared::Core,
         },
     },

@@ -1,4 +1,4 @@
-//! The leader's side of the leases on advisory locks. `coordinator/state/lease.rs` has the holder's side.
+//! The leader's side of the leases on advisory locks. `coordinator/state/locks/lease.rs` has the holder's side.
 //!
 //! A holder relies on its locks for [`ADVISORY_LEASE`] after it sent a request that a leader confirmed. So a leader keeps the locks of
 //! a silent holder for longer than that, and a leader that has not inherited the locks grants none for as long. Only the rates of

@@ -1,7 +1,7 @@
 //! The change of the catalog that turns a staged table into the backup's table.
 //!
 //! The table keeps its staged id. To a transaction whose snapshot saw it half filled it is then a renamed table, which cannot be read
-//! at that snapshot (`coordinator/state/visibility.rs`).
+//! at that snapshot (`coordinator/state/transaction/visibility.rs`).
 
 use super::{
     TableChoice, TableRestore, access,

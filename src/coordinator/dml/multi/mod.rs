@@ -18,8 +18,8 @@ use crate::{
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
-        kept::Kept,
         multi::{each_scan, reads_one_key},
+        query::kept::Kept,
         write::layout,
     },
     error::{Error, Result},

@@ -14,10 +14,10 @@ use crate::{
     catalog::Table,
     coordinator::{
         dml::pipeline::changed::{key_map, load_keys},
-        execution::{Execution, kept::Kept, write::ROWS_BETWEEN_YIELDS},
+        execution::{Execution, query::kept::Kept, write::ROWS_BETWEEN_YIELDS},
         state::{
-            deferred::StatementWrites,
             replicas::{ReplicaAccess, for_client},
+            transaction::deferred::StatementWrites,
         },
     },
     error::{Effect, Error, Result},

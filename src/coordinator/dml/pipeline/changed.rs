@@ -3,7 +3,7 @@
 //! They are remembered, because reading a row again does not tell the statement's own change from a routine's.
 
 use crate::{
-    coordinator::execution::{Execution, kept::spill_limits},
+    coordinator::execution::{Execution, query::kept::spill_limits},
     error::Result,
     fragment::scratch::KeyMap,
 };

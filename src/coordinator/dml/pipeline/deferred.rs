@@ -4,7 +4,7 @@ use super::{Pipeline, event_queue::EventQueue, events};
 use crate::{
     base::sqlstate::SqlState,
     catalog::{Catalog, Table, constraint::Deferral},
-    coordinator::{execution::Execution, state::checkpoint::Checkpoint},
+    coordinator::{execution::Execution, state::transaction::checkpoint::Checkpoint},
     error::{Error, Result},
     kv::Level,
 };

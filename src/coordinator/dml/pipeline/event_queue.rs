@@ -4,7 +4,7 @@ use crate::{
     base::ids::TableId,
     catalog::trigger::TriggerEvent,
     coordinator::{
-        execution::{Execution, kept::row_store},
+        execution::{Execution, query::kept::row_store},
         state::constraints::{Cause, EVENT_BYTES_AT_ONCE, EVENTS_AT_ONCE, Event, EventKind},
     },
     error::Result,

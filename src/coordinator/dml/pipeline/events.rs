@@ -8,7 +8,7 @@ use super::{
 use crate::{
     base::boxed::boxed,
     coordinator::{
-        execution::{Execution, held_rows::RUNS_BEFORE_HOLDING, kept::spill_limits},
+        execution::{Execution, nested::held_rows::RUNS_BEFORE_HOLDING, query::kept::spill_limits},
         state::constraints::{Event, EventKind},
     },
     error::Result,

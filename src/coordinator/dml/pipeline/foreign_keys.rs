@@ -27,7 +27,7 @@ use crate::{
         trigger::TriggerEvent,
     },
     coordinator::{
-        execution::{Execution, tables_in_use, write::layout},
+        execution::{Execution, nested::tables_in_use, write::layout},
         state::constraints::{Event, EventKind},
     },
     error::{Error, Result},

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     base::{key, types::DataType, value::Value},
     catalog::{Index, Table},
-    coordinator::execution::{Execution, gather::Query},
+    coordinator::execution::{Execution, query::gather::Query},
     error::{Error, Result},
     sql::{
         bind::write_rules::{rows_with_entry, rows_with_keys},

@@ -44,7 +44,7 @@ pub use row_locks::mode_of;
 
 use crate::{
     base::ids::TableId,
-    coordinator::execution::{Execution, held_rows::HeldRows, plan::with_bind_context},
+    coordinator::execution::{Execution, nested::held_rows::HeldRows, plan::with_bind_context},
     error::{Error, Result},
     fragment::scratch::KeyMap,
     sql::{

@@ -21,7 +21,7 @@ use crate::{
         dml::insert::InsertInput,
         execution::{
             Execution,
-            kept::{Kept, Projection},
+            query::kept::{Kept, Projection},
             write::hold_table,
         },
     },

@@ -7,7 +7,7 @@ use crate::{
         value::Value,
     },
     catalog::{Object, Privileges},
-    coordinator::execution::{Execution, kept::Kept},
+    coordinator::execution::{Execution, query::kept::Kept},
     error::{Error, Result},
     sql::{
         execute::output_types,

@@ -15,7 +15,7 @@ use crate::{
     catalog::{Table, trigger::TriggerEvent},
     coordinator::{
         dml::insert::InsertInput,
-        execution::{Execution, locking::unrecorded_values, write::layout},
+        execution::{Execution, host::locking::unrecorded_values, write::layout},
     },
     error::{Error, Result},
     kv::{KeyState, ReadSet, is_conflict},

@@ -25,7 +25,7 @@ use crate::{
         dml::insert::{count_row, row_id_nearby},
         execution::{
             Execution,
-            tables_in_use::is_followed,
+            nested::tables_in_use::is_followed,
             write::{ROWS_BETWEEN_YIELDS, layout},
         },
     },

@@ -13,7 +13,11 @@ use crate::{
     base::{boxed::boxed, ids::TableId, limits::BATCH_ROWS, value::Value},
     coordinator::{
         dml::insert::InsertInput,
-        execution::{Execution, host::Served, kept::row_store, subplans::run_early, with_rows::WithQueries},
+        execution::{
+            Execution,
+            host::Served,
+            query::{kept::row_store, subplans::run_early, with_rows::WithQueries},
+        },
     },
     error::{Error, Result},
     fragment::scratch::RowStore,

@@ -8,7 +8,10 @@ use super::{
 };
 use crate::{
     base::boxed::boxed,
-    coordinator::execution::{Execution, kept::Kept, with_rows::WithQueries},
+    coordinator::execution::{
+        Execution,
+        query::{kept::Kept, with_rows::WithQueries},
+    },
     error::Result,
     sql::{expr::Context, plan::write::WritePlan},
 };

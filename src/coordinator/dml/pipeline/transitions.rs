@@ -8,7 +8,7 @@ use crate::{
         value::Value,
     },
     catalog::trigger::{Trigger, TriggerEvent},
-    coordinator::execution::{Execution, kept::row_store},
+    coordinator::execution::{Execution, query::kept::row_store},
     error::Result,
     fragment::scratch::RowStore,
     sql::expr::Context,

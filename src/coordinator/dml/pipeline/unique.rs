@@ -16,7 +16,7 @@ use crate::{
     base::{boxed::boxed, key, sqlstate::SqlState, value::Value},
     catalog::{Catalog, Index, Table, index::Outdated},
     coordinator::{
-        execution::{Execution, locking::unrecorded_values, write::layout},
+        execution::{Execution, host::locking::unrecorded_values, write::layout},
         state::constraints::{Event, EventKind},
     },
     error::Result,

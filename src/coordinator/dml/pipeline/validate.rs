@@ -10,7 +10,7 @@ use crate::{
     base::{ids::TableId, sqlstate::SqlState, value::Value},
     coordinator::{
         execution::{Execution, nested::row_of},
-        state::replica_constraints,
+        state::transaction::replica_constraints,
     },
     error::{Error, Result},
     sql::bind::write_rules::{check_condition, possible_orphans},

@@ -5,7 +5,7 @@ use super::{Admitted, too_new};
 use crate::{
     catalog::Catalog,
     coordinator::{
-        execution::{pinned, plan::CachedPlan},
+        execution::plan::{CachedPlan, pinned},
         state::connection::Connection,
     },
     kv::reads,

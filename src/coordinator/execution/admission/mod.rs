@@ -9,13 +9,13 @@ pub(super) mod followers;
 
 use super::{
     Execution, multi,
+    nested::tables_in_use,
     plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
     read::may_skip_oracle,
-    tables_in_use,
 };
 use crate::{
     base::{boxed::boxed, sqlstate::SqlState, value::Value},
-    coordinator::state::{connection::Connection, visibility::Made},
+    coordinator::state::{connection::Connection, transaction::visibility::Made},
     error::{Error, Result},
     kv::closed::ClosedSnapshot,
     sql::{

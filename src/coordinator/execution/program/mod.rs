@@ -12,7 +12,7 @@ pub(super) mod scan;
 mod steps;
 pub(super) mod term;
 
-use super::{admission::followers::Followers, inner_plan::with_slots, key_batches::KeyBatches};
+use super::{admission::followers::Followers, query::inner_plan::with_slots, read::key_batches::KeyBatches};
 use crate::{
     base::{batch::Batch, boxed::boxed, ids::TabletId, limits::BATCH_BYTES, value::Value},
     catalog::{Catalog, Keyspace, Table},

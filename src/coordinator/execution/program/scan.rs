@@ -19,7 +19,7 @@ use crate::{
         value::Value,
     },
     catalog::Keyspace,
-    coordinator::execution::short::{KEYS_MAX, are_few, are_narrow},
+    coordinator::execution::query::short::{KEYS_MAX, are_few, are_narrow},
     fragment::{range::entries, ranges::has_whole_keys},
     rpc::calls::ReadRange,
     shard::Shard,

@@ -15,7 +15,7 @@ use crate::{
         limits::{BATCH_ROWS, SHORT_BATCH_BYTES},
         value::Value,
     },
-    coordinator::execution::inner_plan::Parent,
+    coordinator::execution::query::inner_plan::Parent,
     kv::reads,
     shard::Shard,
     sql::{

@@ -6,7 +6,7 @@
 
 mod start;
 
-use super::inner_plan::{InnerPlan, Parent};
+use super::query::inner_plan::{InnerPlan, Parent};
 use crate::{
     base::{batch::Batch, boxed::boxed, limits::FRAGMENT_BATCHES_MAX},
     coordinator::state::shared::Core,

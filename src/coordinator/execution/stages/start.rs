@@ -4,7 +4,7 @@ use super::{Input, Stage};
 use crate::{
     base::{batch::Batch, boxed::boxed, ids::Seat, join::try_join_all, position::Intervals},
     coordinator::{
-        execution::{
+        execution::query::{
             gather::targets_of,
             inner_plan::{InnerPlan, Parent},
         },

@@ -14,7 +14,7 @@ use crate::{
     coordinator::{
         AuditKind, Consistency, Coordinator, Fetch, Privileges, Session, Started, Startup, TableName, Watcher,
         key_value::{listing::PAGE_BYTES, namespace::Namespace},
-        state::{connection::Connection, visibility::Made},
+        state::{connection::Connection, transaction::visibility::Made},
     },
     error::{Effect, Error, Result},
     kv::{self, Level, WriteBatch, followers::has_followers},

@@ -21,7 +21,7 @@ use crate::{
             namespace::{Namespace, Record},
             rows::{RowCall, RowOperation, RowSet, bound::BoundCall, resolve, session::RowSession},
         },
-        state::{subtransaction::Subtransaction, visibility::Made},
+        state::transaction::{subtransaction::Subtransaction, visibility::Made},
     },
     error::{Effect, Error, Result},
     kv::{self, WriteBatch},

@@ -5,8 +5,7 @@ use crate::{
         dml::batch::{LOCKING_MEMBERS_MAX, is_batchable, takes_locks},
         execution::{
             admission::ahead::may_read_ahead,
-            pipelined::may_share_snapshot,
-            read::{plain_read, reads_raft_only},
+            read::{pipelined::may_share_snapshot, plain_read, reads_raft_only},
         },
         session::{Session, prepared::Prepared},
     },

@@ -4,8 +4,8 @@
 //! | --- | --- |
 //! | Reads of stored columns by key that make up whole transactions | `point_reads.rs` |
 //! | Reads, locks and changes by key within one transaction | `batch.rs`, `dml/batch.rs` |
-//! | Other short queries of a pipeline | `pipelined.rs` in `execution` |
-//! | A query by keys that needs no timestamp oracle, or whose rows are in this core's memory | `read.rs` in `execution` |
+//! | Other short queries of a pipeline | `execution/read/pipelined.rs` |
+//! | A query by keys that needs no timestamp oracle, or whose rows are in this core's memory | `execution/read/mod.rs` |
 //!
 //! Each runs only admitted statements. One that declines has had no effect, and the statement takes the general path.
 
@@ -19,9 +19,8 @@ use crate::{
     coordinator::execution::{
         Execution,
         admission::{Admitted, Clock, admit, ahead::admit_ahead},
-        kept::Kept,
-        pipelined::QueriesAhead,
-        read::{read_without_oracle, try_read},
+        query::kept::Kept,
+        read::{pipelined::QueriesAhead, read_without_oracle, try_read},
     },
     error::Result,
 };

@@ -1,4 +1,4 @@
-//! Functions about the running cluster. The coordinator computes them (`coordinator/execution/backend.rs`).
+//! Functions about the running cluster. The coordinator computes them (`coordinator/execution/host/backend.rs`).
 
 use super::integer;
 use crate::{

@@ -1,0 +1,93 @@
+//! Serves the functions about the running cluster (`sql/expr/functions/backend.rs`).
+
+use crate::{
+    base::{
+        ids::{IndexId, TableId},
+        sqlstate::SqlState,
+        text,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    catalog::Relation,
+    coordinator::{
+        execution::{
+            Execution,
+            views::{
+                server_views::node_totals,
+                statistics_views::{Counters, timestamp},
+            },
+        },
+        state::{activity::cluster_activity::ClusterActivity, shared::Core},
+    },
+    error::{Error, Result},
+    rpc::activity::ActivityRequest,
+    sql::expr::{SessionFacts, functions::backend::BackendCall},
+};
+
+pub async fn serve(execution: &mut Execution<'_>, call: BackendCall) -> Result<Value> {
+    let (session, connection) = (execution.connection.facts(), &*execution.connection);
+    connection.cancel.race(answer(&connection.core, &session, call)).await
+}
+
+async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Result<Value> {
+    let own = || core.session_activity(session.process_id);
+    let client = || own()?.client_address();
+    match call {
+        BackendCall::BlockingSessions(waiter) => {
+            let waits = core.shard.kv().blocking_sessions().await?.into_iter();
+            Ok(Value::array(waits.filter(|wait| wait.0.1 == waiter).map(|wait| Value::Int4(wait.1.1)).collect()))
+        }
+        BackendCall::Scans(oid) => {
+            let counters = Counters::collect(core).await?;
+            let scans = match session.catalog.relation_by_oid(oid) {
+                Some(Relation::Table(table)) => counters.scans(table, None),
+                Some(Relation::Index(table, index)) => counters.scans(table, index.or(Some(IndexId::PRIMARY))),
+                _ => 0,
+            };
+            Ok(crate::coordinator::execution::views::int8(scans))
+        }
+        BackendCall::LiveRows(oid) => {
+            let Some(table) = session.catalog.table(TableId(oid)) else { return Ok(Value::Int8(0)) };
+            let rows = match core.live.rows(&session.catalog, table) {
+                Some(rows) => rows.round() as u64,
+                None => {
+                    let writes = Counters::collect(core).await?.writes(table);
+                    writes.inserted.saturating_sub(writes.deleted)
+                }
+            };
+            Ok(crate::coordinator::execution::views::int8(rows))
+        }
+        BackendCall::ResetStatements => {
+            reset(core, session, ActivityRequest { reset_statements: true, ..ActivityRequest::default() }).await
+        }
+        BackendCall::ResetCounters => {
+            reset(
+                core,
+                session,
+                ActivityRequest { reset_database: session.database_id.0, ..ActivityRequest::default() },
+            )
+            .await
+        }
+        BackendCall::LogPosition => Ok(Value::bytea(node_totals(core, ["log_position"]).await?[0].to_be_bytes())),
+        BackendCall::StartTime => Ok(timestamp(core.started_micros)),
+        BackendCall::ClientAddress => client().map_or(Ok(Value::Null), |address| {
+            text::parse(&address.ip().to_canonical().to_string(), DataType::of(TypeKind::Inet))
+        }),
+        BackendCall::ClientPort => Ok(client().map_or(Value::Null, |address| Value::Int4(address.port().into()))),
+        BackendCall::Statement => Ok(own().and_then(|own| own.statement_text()).map_or(Value::Null, Value::text)),
+    }
+}
+
+async fn reset(core: &Core, session: &SessionFacts, request: ActivityRequest) -> Result<Value> {
+    if !session.catalog.roles().is_superuser(session.current_role()) {
+        let error = Error::new(SqlState::INSUFFICIENT_PRIVILEGE, "permission denied to reset statistics");
+        return Err(error.with_hint("Only a superuser may."));
+    }
+    let missing = Vec::from_iter(ClusterActivity::collect(core, request).await?.missing);
+    if missing.is_empty() {
+        return Ok(Value::text(""));
+    }
+    let message = format!("the statistics of these nodes were not reset: {}", missing.join(", "));
+    Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
+        .with_hint("The others were. Try again when all nodes are up."))
+}

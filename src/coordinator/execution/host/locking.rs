@@ -1,0 +1,299 @@
+//! Serves the host calls for row locks, advisory locks and notifications.
+
+use crate::{
+    base::{
+        batch::{Batch, Column},
+        boxed::boxed,
+        ids::TableId,
+        limits::IDENTIFIER_BYTES_MAX,
+        lock_mode::{LockMode, LockWait, RowLockMode},
+        row,
+        sqlstate::SqlState,
+        value::Value,
+    },
+    catalog::Table,
+    coordinator::{
+        execution::{Execution, admission::clock::before_nested_reads, nested::locks_rows},
+        state::{
+            connection::Connection,
+            locks::statement_locks::LockId,
+            transaction::{
+                cursor_rows::{CursorRow, locked_tables},
+                notifications::Action,
+            },
+        },
+    },
+    error::{Error, Result},
+    kv::{AdvisoryKey, KeyState, Level},
+    rpc::calls::Notification,
+    sql::{
+        expr::{
+            Aggregate, Expr,
+            functions::locks::{Advisory, TransactionCall, locked_table, skips_locked},
+        },
+        modify::unique_positions,
+        plan::{
+            Body, Generator, Node, SortKey, Statement,
+            coordinated::{Nesting, Operation},
+            expressions::{any, calls_volatile, of_aggregate, walk},
+        },
+    },
+    txn::ReadView,
+};
+use std::collections::BTreeSet;
+
+/// As in PostgreSQL, a payload is shorter than this.
+const PAYLOAD_BYTES: usize = 8000;
+const ROWS_COMPARED_AT_ONCE: usize = 256;
+
+/// Answers one call.
+pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Result<Value> {
+    let database = execution.connection.database.0;
+    let named = |Advisory { key: [class, object], is_pair, mode }: Advisory| -> (AdvisoryKey, LockMode) {
+        (AdvisoryKey { database, class, object, sub: 1 + u16::from(is_pair) }, mode)
+    };
+    Ok(match call {
+        TransactionCall::LockRow { table, key, mode, wait } => {
+            execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
+            before_nested_reads(execution).await?;
+            if let Some(usage) = execution.connection.cursor_rows.skipping_at_lock(execution.state.depth)
+                && execution.connection.transaction.as_ref().is_some_and(|open| open.pending.cursors.contains(&usage))
+                && boxed(are_unchanged(execution, std::slice::from_ref(&key), usage.statement)).await? == [false]
+            {
+                return Ok(Value::Bool(false));
+            }
+            execution.connection.cursor_rows.note_lock(execution.state.depth, table, &key);
+            // The lock needs the snapshot.
+            execution.transaction();
+            let table = execution.connection.catalog().table(table).cloned();
+            let table = table.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())?;
+            let id = LockId::of_row(&key, mode);
+            let states = execution.connection.lock_rows(&table, vec![key.clone()], mode, wait).await?;
+            if mode == RowLockMode::KeyShare && states == [KeyState::Locked] {
+                check_unique_keys(execution, &table, key).await?;
+            }
+            let is_granted = states != [KeyState::Skipped];
+            if is_granted {
+                execution.connection.note_lock(Some(id), wait == LockWait::SkipLocked);
+            }
+            Value::Bool(is_granted)
+        }
+        TransactionCall::Lock { lock, is_for_session, waits } => {
+            let is_granted = execution.connection.lock_advisory(named(lock), is_for_session, waits).await?;
+            if is_granted && execution.state.depth > 0 {
+                boxed(execution.connection.renew_unused_snapshot()).await?;
+            }
+            Value::Bool(is_granted)
+        }
+        TransactionCall::Unlock(lock) => {
+            let was_held = execution.connection.advisory.unlock(named(lock)).await;
+            if !was_held {
+                let message = format!("you don't own a lock of type {}", lock.mode.name());
+                execution.connection.warning(Error::new(SqlState::WARNING, message));
+            }
+            Value::Bool(was_held)
+        }
+        TransactionCall::UnlockAll => {
+            execution.connection.advisory.unlock_all().await;
+            Value::Null
+        }
+        TransactionCall::Notify { channel, payload } => {
+            notify(execution.connection, channel, payload).await.map(|()| Value::Null)?
+        }
+        TransactionCall::Channels => {
+            Value::Record(execution.connection.listening.channels().map(Value::text).collect())
+        }
+    })
+}
+
+/// The tables whose rows a query locks, each with whether it has SKIP LOCKED.
+pub fn locks_of(plan: &Node) -> Vec<(TableId, bool)> {
+    let (mut locks, mut pending) = (Vec::new(), vec![plan]);
+    while let Some(node) = pending.pop() {
+        if let Node::Filter { predicate, .. } = node {
+            walk(predicate, &mut |part| locks.extend(locked_table(part).map(|table| (table, skips_locked(part)))));
+        }
+        pending.extend(node.inputs());
+    }
+    locks
+}
+
+/// Whether a cursor locks each row only when it is fetched, and leaves the others to other workers. That takes a query that never
+/// has to run again: under READ COMMITTED, SKIP LOCKED also skips the rows that have changed.
+pub fn locks_on_fetch(statement: &Statement, connection: &Connection) -> bool {
+    let Body::Query(plan) = &statement.body else { return false };
+    if connection.settings.level() != Level::ReadCommitted || !locks_rows(statement) || !statement.subplans.is_empty() {
+        return false;
+    }
+    let locks = locks_of(plan);
+    !locks.is_empty() && locks.iter().all(|(_, skips)| *skips)
+}
+
+/// The plan of a query and those of its subqueries.
+fn plans_of(statement: &Statement) -> Vec<&Node> {
+    let mut plans: Vec<&Node> = Vec::new();
+    if let Body::Query(plan) = &statement.body {
+        plans.push(plan);
+        statement.subplans.iter().for_each(|subplan| plans.push(&subplan.plan));
+    }
+    plans
+}
+
+/// See [`CursorRow::has_inner_locks`].
+pub fn has_inner_locks(statement: &Statement) -> bool {
+    let plans = plans_of(statement);
+    let at_top = plans.first().map_or(0, |plan| locked_tables(plan).0.len());
+    plans.iter().map(|plan| locks_of(plan).len()).sum::<usize>() > at_top
+}
+
+/// Whether the query of a cursor runs twice. The first run takes the locks while the statement can still be retried. With inner locks
+/// its result does not tell which row comes from which, so the second run, at FETCH, leaves out those that have changed since. A
+/// query with volatile functions runs only once.
+pub fn runs_again_on_fetch(statement: &Statement) -> bool {
+    let mut pending = plans_of(statement);
+    while let Some(node) = pending.pop() {
+        if is_volatile_operator(node) {
+            return false;
+        }
+        pending.extend(node.inputs());
+    }
+    has_inner_locks(statement) && !crate::coordinator::execution::nested::may_write(statement)
+}
+
+/// Whether an operator, without its inputs, calls a volatile function other than a row lock, or draws a random sample.
+fn is_volatile_operator(node: &Node) -> bool {
+    let is_volatile = |expr: &Expr| calls_volatile(expr) && !any(expr, &|part| locked_table(part).is_some());
+    let in_order = |keys: &[SortKey]| keys.iter().any(|key| is_volatile(&key.expression));
+    let in_groups =
+        |groups: &[Expr], calls: &[Aggregate]| calls.iter().flat_map(of_aggregate).chain(groups).any(is_volatile);
+    let in_join = |keys: &[(Expr, Expr)], residual: Option<&Expr>| {
+        keys.iter().flat_map(|(left, right)| [left, right]).chain(residual).any(is_volatile)
+    };
+    match node {
+        Node::Scan(scan) => scan.filter.iter().any(is_volatile),
+        Node::Values { rows, .. } => rows.iter().flatten().any(is_volatile),
+        Node::Generate { generator, .. } => match generator {
+            Generator::Series { start, stop, step } => [start, stop, step].into_iter().any(is_volatile),
+            Generator::Unnest(rows) | Generator::Rows(rows) => is_volatile(rows),
+            Generator::WorkTable(_) | Generator::Domain { .. } => false,
+        },
+        Node::Filter { predicate, .. } => is_volatile(predicate),
+        Node::Project { expressions, .. } => expressions.iter().any(is_volatile),
+        Node::Aggregate { groups, aggregates, .. } => in_groups(groups, aggregates),
+        Node::Sort { keys, .. } | Node::MergeAppend { keys, .. } => in_order(keys),
+        Node::TopN { keys, limit, .. } => in_order(keys) || is_volatile(limit),
+        Node::Limit { limit, offset, .. } => limit.iter().chain(offset).any(is_volatile),
+        Node::HashJoin { keys, residual, .. } | Node::MergeJoin { keys, residual, .. } => {
+            in_join(keys, residual.as_ref())
+        }
+        Node::LoopJoin { condition, .. } => condition.iter().any(is_volatile),
+        Node::Incremental { incremental, .. } => {
+            in_order(&incremental.keys)
+                || incremental.aggregation.iter().any(|(groups, calls)| in_groups(groups, calls))
+        }
+        Node::Sequential { operation, .. } => {
+            matches!(&**operation, Operation::TableSample(sample) if sample.seed.is_none())
+                || operation.expressions().into_iter().any(is_volatile)
+        }
+        Node::Nested { nesting, .. } => match &**nesting {
+            Nesting::Lateral(lateral) => lateral.keys.iter().any(is_volatile),
+            Nesting::Lookup(join) => in_join(&join.keys, join.residual.as_ref()),
+            Nesting::RuntimeFilter(join) => in_join(&join.keys, join.residual.as_ref()),
+            Nesting::Recursive { .. } => false,
+        },
+        Node::Gather(_)
+        | Node::Virtual { .. }
+        | Node::Past(_)
+        | Node::Distinct { .. }
+        | Node::Append { .. }
+        | Node::Sample { .. }
+        | Node::Exchange(_)
+        | Node::Receive(_)
+        | Node::Port(_) => false,
+    }
+}
+
+/// Leaves out those of a cursor's next rows that it has locked, and that its transaction has changed or deleted since DECLARE.
+pub async fn without_changed_rows(execution: &mut Execution<'_>, cursor: &CursorRow, rows: Batch) -> Result<Batch> {
+    let last = execution.connection.kv().map(|open| open.statement());
+    let Some(seen) = cursor.usage.get().map(|usage| usage.statement).filter(|seen| Some(*seen) < last) else {
+        return Ok(rows);
+    };
+    let (locked, mut is_kept) = (cursor.next_keys(rows.rows), vec![true; rows.rows]);
+    for chunk in locked.chunks(ROWS_COMPARED_AT_ONCE) {
+        let keys = Vec::from_iter(chunk.iter().map(|(_, key)| key.clone()));
+        for ((row, _), is_unchanged) in chunk.iter().zip(are_unchanged(execution, &keys, seen).await?) {
+            is_kept[*row] &= is_unchanged;
+        }
+    }
+    if !is_kept.contains(&false) {
+        return Ok(rows);
+    }
+    if cursor.has_limit {
+        let warning = Error::new(SqlState::WARNING, "rows that the cursor has skipped count toward its LIMIT")
+            .with_detail("The transaction has changed or deleted them after the cursor locked them.")
+            .with_hint("Open the cursor again to get further rows.");
+        execution.connection.warning(warning);
+    }
+    cursor.skip(&is_kept);
+    Ok(rows.filter(&is_kept))
+}
+
+/// For each key, whether the transaction has left its row as it was after the statement `seen`.
+async fn are_unchanged(execution: &mut Execution<'_>, keys: &[Vec<u8>], seen: u32) -> Result<Vec<bool>> {
+    if execution.transaction().statement() <= seen {
+        return Ok(vec![true; keys.len()]);
+    }
+    let now = execution.transaction().view();
+    let before = unrecorded_values(execution, keys, ReadView { statement: seen + 1, ..now }).await?;
+    let after = unrecorded_values(execution, keys, now).await?;
+    Ok(before.into_iter().zip(after).map(|(before, after)| before == after).collect())
+}
+
+/// Makes the statement stale if a unique key of a row has changed since the snapshot. The tablet knows no columns, so it grants
+/// KEY SHARE after any update.
+async fn check_unique_keys(execution: &mut Execution<'_>, table: &Table, key: Vec<u8>) -> Result<()> {
+    let positions = Vec::from_iter(BTreeSet::from_iter(unique_positions(table)));
+    if positions.is_empty() {
+        return Ok(());
+    }
+    let columns = positions.iter().map(|position| &table.columns[*position]);
+    let wanted = columns.map(|column| Ok((column.data_type, column.missing_value()?))).collect::<Result<Vec<_>>>()?;
+    let (read, (latest, _snapshot)) = (execution.transaction().view(), execution.connection.latest_view().await?);
+    let mut encoded = [Vec::new(), Vec::new()];
+    for (view, encoded) in [read, latest].into_iter().zip(&mut encoded) {
+        if let Some(stored) = unrecorded_values(execution, std::slice::from_ref(&key), view).await?.pop().flatten() {
+            let mut columns: Vec<Column> = wanted.iter().map(|(data_type, _)| Column::new(*data_type)).collect();
+            row::decode_columns(&stored, &positions, &wanted, &mut columns)?;
+            row::encode_batch_row(0, &columns, 0, encoded);
+        }
+    }
+    if encoded[0] == encoded[1] { Ok(()) } else { Err(crate::txn::stale_snapshot()) }
+}
+
+/// The values of user keys, for deciding about locks. They do not count as reads of the transaction.
+pub async fn unrecorded_values(
+    execution: &mut Execution<'_>,
+    keys: &[Vec<u8>],
+    view: ReadView,
+) -> Result<Vec<Option<Vec<u8>>>> {
+    let (catalog, shard) = (execution.connection.catalog(), &execution.connection.core.shard);
+    let routed = keys.iter().map(|key| Some((catalog.tablet_of_key(key)?, key.clone()))).collect::<Option<Vec<_>>>();
+    let routed = routed.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())?;
+    let mut held = shard.scratch().budget().hold(0);
+    execution.connection.cancel.race(shard.kv().get_many(view, &routed, |bytes| held.grow(bytes))).await
+}
+
+/// Sends a notification when the transaction commits.
+pub(crate) async fn notify(connection: &mut Connection, channel: String, payload: String) -> Result<()> {
+    let refusal = match (channel.len(), payload.len()) {
+        (0, _) => "channel name cannot be empty",
+        (bytes, _) if bytes > IDENTIFIER_BYTES_MAX => "channel name too long",
+        (_, PAYLOAD_BYTES..) => "payload string too long",
+        _ => {
+            let (database, sender) = (connection.database, connection.process_id);
+            return connection.on_commit(Action::Notify(Notification { database, channel, payload, sender })).await;
+        }
+    };
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, refusal))
+}

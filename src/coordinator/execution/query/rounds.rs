@@ -1,0 +1,265 @@
+//! Reads a scan when few of its rows are expected to be needed, but no limit says how many: as under SKIP LOCKED.
+//!
+//! Streams would run far ahead of their reader, and the transaction would depend on the whole range. So the scan runs with a limit,
+//! which in a cluster also takes only one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit,
+//! and at last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
+//! earlier round has given are recognized by their values, and not by their number. On a single node, a round without fragments
+//! comes first (`program/scan.rs`).
+
+use super::{
+    gather::{Query, targets_of},
+    inner_plan::Parent,
+    starter::reread,
+};
+use crate::{
+    base::{
+        batch::Batch,
+        boxed::boxed,
+        limits::{BATCH_BYTES, BATCH_ROWS},
+        row,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    coordinator::{
+        execution::program::scan::{self, Extent, Found},
+        state::shared::Core,
+    },
+    error::Result,
+    sql::{
+        execute::{
+            Measurements, SubplanMeasurements,
+            memory::{Budget, Held},
+        },
+        expr::Expr,
+        plan::{Gather, Node, Targets, first_rows::repeatable_scan},
+    },
+};
+use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
+
+/// Each round has so many times the limit of the one before.
+const GROWTH: usize = 8;
+
+/// Such a scan with its current round.
+pub(crate) struct Rounds {
+    gather: Gather,
+    /// That of the current round. From [`BATCH_ROWS`] on there is none.
+    limit: usize,
+    running: Option<Query>,
+    direct: Direct,
+    /// Rows that the current round has read.
+    read: usize,
+    given: Given,
+    /// The memory of `given`.
+    held: Held,
+    /// What the fragments of earlier rounds did, if they are watched.
+    measured: Measurements,
+}
+
+/// The state of the round without fragments.
+#[derive(Clone, Copy)]
+enum Direct {
+    Untried,
+    /// It has given so many rows, and there may be more.
+    Partial(usize),
+    Complete,
+    Over,
+}
+
+/// The rows that have been put out.
+#[derive(Default)]
+struct Given {
+    batches: Vec<Batch>,
+    /// How often the current round has yet to repeat each of them, by its encoding.
+    expected: BTreeMap<Vec<u8>, usize>,
+}
+
+impl Rounds {
+    /// `None` unless the fragment is a repeatable scan that is planned with a short first batch.
+    pub fn of(gather: &Gather, budget: &Budget) -> Option<Rounds> {
+        let scan = repeatable_scan(&gather.input).filter(|scan| scan.first_rows < BATCH_ROWS)?;
+        (!matches!(gather.targets, Targets::PartitionOf(_))).then(|| Rounds {
+            gather: gather.clone(),
+            limit: scan.first_rows.max(1),
+            running: None,
+            direct: Direct::Untried,
+            read: 0,
+            given: Given::default(),
+            held: budget.hold(0),
+            measured: Measurements::default(),
+        })
+    }
+
+    /// The next rows. It is boxed because queries nest.
+    pub fn next<'a>(
+        &'a mut self,
+        parent: &'a Parent,
+        core: &'a Rc<Core>,
+    ) -> Pin<Box<dyn Future<Output = Result<Option<Batch>>> + 'a>> {
+        Box::pin(async move {
+            // A follower may have moved on between two rounds.
+            if parent.followers.is_some() {
+                self.limit = BATCH_ROWS;
+            }
+            if matches!(self.direct, Direct::Untried)
+                && let Some(batch) = self.read_directly(parent, core).await
+            {
+                return Ok(Some(batch));
+            }
+            match self.direct {
+                Direct::Complete => return Ok(None),
+                Direct::Partial(rows) => {
+                    self.direct = Direct::Over;
+                    self.begin_round(if rows < self.limit { self.limit } else { self.limit * GROWTH }).await;
+                }
+                Direct::Untried | Direct::Over => {}
+            }
+            loop {
+                let running = match self.running.take() {
+                    Some(running) => running,
+                    None => parent.child(&self.plan(), std::iter::empty(), core)?,
+                };
+                let is_last = self.limit >= BATCH_ROWS;
+                let Some(batch) = self.running.insert(running).next(core).await? else {
+                    if is_last || self.read < self.limit {
+                        return Ok(None);
+                    }
+                    self.begin_round(self.limit * GROWTH).await;
+                    continue;
+                };
+                self.read += batch.rows;
+                let batch = self.given.without_repeated(batch);
+                if !is_last {
+                    self.held.change(self.held.bytes() + 2 * batch.bytes());
+                    self.given.batches.push(batch.clone());
+                    if self.held.bytes() > BATCH_BYTES {
+                        self.begin_round(BATCH_ROWS).await;
+                    }
+                }
+                if batch.rows > 0 {
+                    return Ok(Some(batch));
+                }
+            }
+        })
+    }
+
+    /// The rows of the round without fragments, if it is possible and has any.
+    async fn read_directly(&mut self, parent: &Parent, core: &Core) -> Option<Batch> {
+        let context = &parent.fragment_context;
+        self.direct = Direct::Over;
+        let extent = parent.reads_directly.then(|| Extent::of_first(&self.gather, self.limit, context)).flatten()?;
+        let targets = targets_of(&self.gather, &context.session.catalog, context).ok()?;
+        let reading = scan::read(&core.shard, (&self.gather.input, &targets), extent, (context, parent.view));
+        let Found { batch, is_partial } = boxed(reading).await?;
+        if let Some(recorder) = parent.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
+            let read = reread(&self.fragment(), &parent.view, context);
+            targets.iter().for_each(|target| recorder.add(target.tablet, read.clone()));
+        }
+        self.direct = if is_partial { Direct::Partial(batch.rows) } else { Direct::Complete };
+        self.held.change(2 * batch.bytes());
+        let batch = Some(batch).filter(|batch| batch.rows > 0)?;
+        self.given.batches.extend(is_partial.then(|| batch.clone()));
+        Some(batch)
+    }
+
+    /// What the fragments of all rounds did.
+    pub fn measurements(&mut self) -> Pin<Box<dyn Future<Output = Measurements> + '_>> {
+        Box::pin(async move {
+            self.end_round().await;
+            std::mem::take(&mut self.measured)
+        })
+    }
+
+    async fn begin_round(&mut self, limit: usize) {
+        self.end_round().await;
+        (self.limit, self.read) = (limit, 0);
+        self.given.expect_all();
+    }
+
+    async fn end_round(&mut self) {
+        let Some(ended) = self.running.take().filter(Query::is_watched) else { return };
+        let mut measured =
+            boxed(ended.measurements(&mut SubplanMeasurements::new())).await.sources.pop().unwrap_or_default();
+        if self.limit < BATCH_ROWS {
+            // EXPLAIN shows the fragment without the limit at its top.
+            let of_tablets = measured.tablets.iter_mut().map(|tablet| &mut tablet.operators);
+            for operators in of_tablets.chain([&mut measured.operators]).filter(|it| !it.is_empty()) {
+                operators.remove(0);
+            }
+        }
+        self.measured.add(measured);
+    }
+
+    /// That of the current round.
+    fn plan(&self) -> Node {
+        self.limited(Node::Gather(Gather { input: self.fragment(), reads_few: false, ..self.gather.clone() }))
+    }
+
+    /// That of the current round.
+    fn fragment(&self) -> Arc<Node> {
+        let mut fragment = Node::clone(&self.gather.input);
+        let scan = if let Node::Project { input, .. } = &mut fragment { &mut **input } else { &mut fragment };
+        if let Node::Scan(scan) = scan {
+            scan.first_rows = self.limit.min(BATCH_ROWS);
+        }
+        Arc::new(self.limited(fragment))
+    }
+
+    fn limited(&self, input: Node) -> Node {
+        let count = Expr::Literal { value: Value::Int8(self.limit as i64), data_type: DataType::of(TypeKind::Int8) };
+        match self.limit < BATCH_ROWS {
+            true => Node::Limit { input: Box::new(input), limit: Some(count), offset: None },
+            false => input,
+        }
+    }
+}
+
+impl Given {
+    /// A round begins, which will repeat all of them.
+    fn expect_all(&mut self) {
+        self.expected.clear();
+        for batch in &self.batches {
+            (0..batch.rows).for_each(|number| *self.expected.entry(encoded(batch, number)).or_default() += 1);
+        }
+    }
+
+    /// The rows of a batch that are new.
+    fn without_repeated(&mut self, batch: Batch) -> Batch {
+        if self.expected.is_empty() {
+            return batch;
+        }
+        let is_new = |number: usize| {
+            let key = encoded(&batch, number);
+            let Some(count) = self.expected.remove(&key) else { return true };
+            self.expected.extend((count > 1).then(|| (key, count - 1)));
+            false
+        };
+        let mask: Vec<bool> = (0..batch.rows).map(is_new).collect();
+        batch.filter(&mask)
+    }
+}
+
+fn encoded(batch: &Batch, number: usize) -> Vec<u8> {
+    row::encode(0, &batch.row(number), &[])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(numbers: &[i32]) -> Batch {
+        let mut batch = Batch::new([DataType::of(TypeKind::Int4)]);
+        numbers.iter().for_each(|&number| batch.push_row([Value::Int4(number)]));
+        batch
+    }
+
+    #[test]
+    fn a_row_is_dropped_as_often_as_it_was_given_whatever_the_order() {
+        let mut given = Given { batches: vec![batch(&[1, 2]), batch(&[2, 3])], ..Given::default() };
+        for _ in 0..2 {
+            given.expect_all();
+            let new = [batch(&[2, 4, 1]), batch(&[2, 2, 3, 3]), batch(&[1])].map(|rows| given.without_repeated(rows));
+            let new: Vec<_> = new.iter().flat_map(|rows| rows.columns[0].values()).map(|it| it.as_integer()).collect();
+            assert_eq!(new, [4, 2, 3, 1].map(Some));
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Scans of system relations, and the rows of the views of schema `system`, whose columns are in `sql/system/placement.rs`.
+
+pub mod conflict_views;
+pub mod multi_views;
+pub mod node_views;
+pub mod server_views;
+pub mod statistics_views;
+
+use crate::{
+    base::{
+        batch::Batch,
+        boxed::boxed,
+        ids::{DatabaseId, RoleId},
+        types::DataType,
+        value::Value,
+    },
+    catalog::{Catalog, Engine, Keyspace, ReplicationMode, Schema, Table},
+    coordinator::state::{
+        shared::Core,
+        status::{
+            job_list::{self, JobStatus},
+            report::ClusterReport,
+        },
+    },
+    error::{Error, Result},
+    sql::{execute::memory::Held, expr::Context, system},
+};
+use futures_lite::future::zip;
+use std::{collections::VecDeque, sync::Arc};
+
+/// A follower that lacks more entries than this is shown as behind. A healthy one trails by what is in flight.
+const LAG_MAX: u64 = 1000;
+
+/// About what a row of these views takes.
+const ROW_BYTES: usize = 512;
+
+pub type Row = Vec<Value>;
+
+/// A scan of a system relation. Its rows are made, or collected from the cluster, when the first are needed.
+pub struct ViewScan {
+    /// As `schema.name`.
+    relation: String,
+    columns: Vec<usize>,
+    context: Arc<Context>,
+    rows: Option<(VecDeque<Batch>, Held)>,
+}
+
+impl ViewScan {
+    pub fn of(relation: &str, columns: &[usize], _: &[DataType], context: &Arc<Context>) -> ViewScan {
+        ViewScan { relation: relation.into(), columns: columns.to_vec(), context: context.clone(), rows: None }
+    }
+
+    pub async fn next(&mut self, core: &Core) -> Result<Option<Batch>> {
+        if self.rows.is_none() {
+            let mut held = core.shard.scratch().budget().hold(0);
+            let batches = self.batches(core, &mut held).await?;
+            held.change(0);
+            held.grow(batches.iter().map(Batch::bytes).sum())?;
+            self.rows = Some((batches.into(), held));
+        }
+        Ok(self.rows.as_mut().and_then(|(batches, _)| batches.pop_front()))
+    }
+
+    async fn batches(&self, core: &Core, held: &mut Held) -> Result<Vec<Batch>> {
+        let (relation, session) = (system::find(&self.relation)?, &self.context.session);
+        let cached = core.system_rows.borrow().get(session, relation, &self.columns);
+        // The values of sequences change without a change of the catalog.
+        if let Some(batches) = cached.filter(|_| relation.name != "pg_sequences") {
+            return Ok(batches);
+        }
+        let live = if relation.schema == system::placement::SCHEMA {
+            let reader = (session.database_id, session.current_role());
+            let rows = rows(core, relation.name, &session.catalog, reader, held).await?;
+            Some(rows.into_iter().map(system::row::Row::of).collect())
+        } else {
+            statistics_views::rows(core, relation, &self.columns, &self.context).await?
+        };
+        let is_live = live.is_some();
+        let make = || relation.batches(live.unwrap_or_else(|| relation.rows(&self.context)));
+        let whole = core.shard.env().run_preemptible(make).await?;
+        if is_live {
+            return Ok(system::projected(&whole, &self.columns));
+        }
+        Ok(core.system_rows.borrow_mut().insert(session, relation, whole, &self.columns))
+    }
+}
+
+/// The rows of a view for a session in `database`. `held` is charged for them first.
+async fn rows(
+    core: &Core,
+    view: &str,
+    catalog: &Catalog,
+    (database, role): (DatabaseId, RoleId),
+    held: &mut Held,
+) -> Result<Vec<Row>> {
+    let tables = || {
+        catalog.tables().filter(|table| !catalog.is_divergent_ops(table)).filter_map(move |table| {
+            let schema = catalog.schema(table.schema).filter(|schema| schema.database == database)?;
+            Some((&**schema, &**table, &**catalog.keyspace(table.keyspace)?))
+        })
+    };
+    match view {
+        "tables" => {
+            let copies = core.shard.control().topology().default_copies();
+            Ok(tables().map(|(schema, table, keyspace)| table_row(schema, table, keyspace, copies)).collect())
+        }
+        "partitions" => {
+            // The bounds are data of the table.
+            let tables = || tables().filter(|(_, table, _)| catalog.reveals_rows(role, table));
+            held.grow(tables().map(|(_, _, keyspace)| keyspace.partitions().len() * ROW_BYTES).sum())?;
+            let (report, mut rows) = (ClusterReport::collect(core).await, Vec::new());
+            for (schema, table, keyspace) in tables() {
+                rows.extend(partition_rows(&report, schema, table, keyspace));
+                core.shard.env().yield_if_needed().await;
+            }
+            Ok(rows)
+        }
+        "replicas" => {
+            let (report, of_multi) = zip(ClusterReport::collect(core), multi_views::replica_rows(core)).await;
+            Ok([replica_rows(&report), of_multi].concat())
+        }
+        "nodes" => Ok(boxed(node_views::node_rows(core)).await),
+        "zones" => Ok(boxed(node_views::zone_rows(core)).await),
+        "cores" => Ok(boxed(node_views::core_rows(core)).await),
+        // Jobs name the tables of all databases.
+        "jobs" if !catalog.roles().is_superuser(role) => Ok(Vec::new()),
+        "jobs" => Ok(boxed(job_list::statuses(core, None)).await.into_iter().map(job_row).collect()),
+        "links" => Ok(multi_views::link_rows(core).await),
+        "conflicts" => boxed(conflict_views::count_rows(core, catalog, (database, role))).await,
+        "conflict_log" => boxed(conflict_views::log_rows(core, catalog, (database, role), held)).await,
+        "hints" => Ok(multi_views::hint_rows(core).await),
+        // The table that takes its place comes with the first leader-follower table.
+        crate::catalog::DIVERGENT_OPS => Ok(Vec::new()),
+        _ => Err(Error::internal("an unknown view of schema system")),
+    }
+}
+
+fn table_row(schema: &Schema, table: &Table, keyspace: &Keyspace, default_copies: usize) -> Row {
+    let options = system::show::mode_options(table, &keyspace.replication);
+    let text = |name: &str| options.iter().find(|(it, _)| *it == name).map_or(Value::Null, |(_, it)| Value::text(it));
+    let is_leader = keyspace.replication.mode == ReplicationMode::Leader;
+    vec![
+        Value::text(&schema.name),
+        Value::text(&table.name),
+        Value::text(keyspace.replication.mode.name()),
+        text("conflict"),
+        int4(keyspace.replication.factor.map_or(default_copies, usize::from)),
+        Value::text(keyspace.partitioner().name()),
+        int4(keyspace.partitions().len()),
+        text("write_quorum"),
+        text("read_quorum"),
+        table.multi.as_ref().map_or(Value::Null, |multi| Value::Bool(multi.sloppy)),
+        text("topology"),
+        if is_leader { Value::Int4(keyspace.replication.sync_followers.into()) } else { Value::Null },
+        text("failover"),
+        Value::text(if table.engine == Engine::Memory { "memory" } else { "lsm" }),
+        keyspace.replication.leader_zone.map_or(Value::Null, |zone| Value::text(zone.as_str())),
+    ]
+}
+
+fn partition_rows(report: &ClusterReport, schema: &Schema, table: &Table, keyspace: &Keyspace) -> Vec<Row> {
+    let text = |text: Option<String>| text.map_or(Value::Null, Value::text);
+    let rows = report.partitions(keyspace, table).map(|partition| {
+        vec![
+            Value::text(&schema.name),
+            Value::text(&table.name),
+            int4(partition.pid),
+            text(partition.lower),
+            text(partition.upper),
+            int8(partition.tablet.0.into()),
+            text(partition.owner),
+            Value::array(partition.replicas.into_iter().map(Value::text).collect()),
+            int8(partition.ops),
+        ]
+    });
+    rows.collect()
+}
+
+fn job_row(status: JobStatus) -> Row {
+    vec![
+        Value::text(status.id),
+        Value::text(status.job),
+        Value::text(status.state),
+        int8(status.bytes_done),
+        status.bytes_left.map_or(Value::Null, int8),
+        status.seconds_left.map_or(Value::Null, int8),
+        Value::Bool(status.cancellable),
+    ]
+}
+
+fn replica_rows(report: &ClusterReport) -> Vec<Row> {
+    let places = report.topology.tablets.iter().flat_map(|(id, tablet)| tablet.places().map(move |at| (*id, at.seat)));
+    let rows = places.filter(|(tablet, _)| !report.topology.is_multi(*tablet)).map(|(tablet, seat)| {
+        let (own, leader) = (report.replicas.get(&(tablet, seat)), report.leader(tablet));
+        let (leadership, is_available) = (report.topology.leadership(tablet), report.is_available(tablet));
+        let reached = own.map(|own| if leadership.is_some() { own.commit_index } else { own.last_index });
+        let lag = reached.zip(leader).map(|(reached, (_, leader))| leader.commit_index.saturating_sub(reached));
+        let is_out_of_sync = leadership.is_some_and(|state| {
+            lag.is_some_and(|lag| lag > 0) || state.in_sync.iter().chain([&state.leader]).all(|it| it.0 != seat.node)
+        });
+        let state = match own {
+            None => "unreachable",
+            Some(own) if own.is_out_of_service => "needs_sync",
+            Some(_) if !is_available => "unavailable",
+            Some(_) if is_out_of_sync || lag.is_some_and(|lag| lag > LAG_MAX) => "behind",
+            Some(_) => "ok",
+        };
+        // A Raft leader that has lost its majority may not have noticed yet. An appointed one keeps its role.
+        let leader = leader.filter(|_| is_available || leadership.is_some());
+        let number = |number: Option<u64>| number.map_or(Value::Null, int8);
+        vec![
+            int8(tablet.0.into()),
+            Value::text(report.topology.name_of(seat.node)),
+            Value::Int4(seat.core.0.into()),
+            Value::text(if leader.is_some_and(|(at, _)| at == seat) { "leader" } else { "follower" }),
+            Value::text(state),
+            number(own.map(|own| own.term)),
+            number(lag),
+            Value::Null,
+            number(own.map(|own| own.log_entries)),
+            number(own.map(|own| own.tombstones)),
+            Value::Null,
+        ]
+    });
+    rows.collect()
+}
+
+pub fn int4(number: usize) -> Value {
+    Value::Int4(i32::try_from(number).unwrap_or(i32::MAX))
+}
+
+pub fn int8(number: u64) -> Value {
+    Value::Int8(i64::try_from(number).unwrap_or(i64::MAX))
+}
