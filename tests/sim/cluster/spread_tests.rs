@@ -73,6 +73,14 @@ async fn until(scenario: &Scenario, what: &str, is_so: impl Fn(&Topology) -> boo
     }
 }
 
+/// The leaderships follow some seconds after the last replica has moved, and no job shows that.
+async fn await_preferred_leaders(scenario: &Scenario) {
+    let leads =
+        |node: NodeId, tablet| shard(&scenario.machines.all[node.0 as usize - 1]).tablets().peek(tablet).is_some();
+    let is_settled = |it: &Topology| it.tablets.iter().all(|(id, tablet)| leads(tablet.wanted[0].seat.node, *id));
+    until(scenario, "a tablet is not led by its first replica", is_settled).await;
+}
+
 /// Writes uniformly to every table. Returns those of which a node serves over 1.5 times the mean, and checks that no row is lost.
 async fn uneven_tables(scenario: &Scenario, round: i64) -> Vec<String> {
     let (nodes, mut uneven) = (topology(scenario).members.len() as i64, Vec::new());
@@ -127,6 +135,7 @@ fn every_table_follows_a_cluster_from_one_node_to_five_and_to_four() {
         scenario.machines.all[2].part.set(Part::Leaving);
         change(&scenario, Change::Leave { name: scenario.machines.all[2].name() }).await;
         rest(&scenario).await;
+        await_preferred_leaders(&scenario).await;
         assert_eq!(uneven_tables(&scenario, 2).await, [""; 0]);
         assert_eq!(leaders_of_singles(&scenario).await, 4);
         until(&scenario, "surplus tablets stay", |it| it.tablets.values().all(|tablet| !tablet.is_surplus)).await;
