@@ -217,7 +217,10 @@ fn indexes_whose_keys_were_corrected_stay_unique_and_are_rebuilt() {
     let by_third = "SELECT id FROM item WHERE third(price) = 100";
     assert_eq!(rows(&node, by_third), ["1"]);
     assert!(is_duplicate("INSERT INTO item VALUES (0, 1)"));
-    eventually("the rebuild", || uses(by_third, "by_third"));
+    eventually("the rebuild", || {
+        assert_eq!(rows(&node, "SELECT count(*) FROM pg_indexes WHERE tablename IN ('item', 'word')"), ["7"]);
+        uses(by_third, "by_third")
+    });
     assert_eq!(rows(&node, by_third), ["1"]);
 
     // Rows 0 and 1 have the same key now, so this index stays outdated. The entry of `I2` is `i2`, and its key is `ı2`.
@@ -235,7 +238,8 @@ fn indexes_whose_keys_were_corrected_stay_unique_and_are_rebuilt() {
     rows(&node, "DELETE FROM word WHERE id = 0");
     eventually("the last rebuild", || !node.http("GET", "/health").1.contains("was built with"));
     assert!(uses(by_lower, "by_lower") && !verify(&node).contains("by_"));
-    assert_eq!(rows(&node, "SELECT count(*) FROM pg_indexes WHERE tablename IN ('item', 'word')"), ["7"]);
+    let dropped = node.connect().batch_execute("DROP INDEX by_lower_distdb_rebuild").expect_err("a copy was left");
+    assert_eq!(dropped.code().unwrap().code(), "42704");
     let (_, log) = node.terminate();
     assert!(log.contains("by_path") && log.contains("by_lexemes") && !log.contains("unaffected"), "{log}");
 }

@@ -25,6 +25,7 @@ use crate::{
     catalog::{Index, IndexMethod, IndexState, Table, TableKind},
     coordinator::execution::Execution,
     error::{Error, Result},
+    sql::bind::outdated_indexes::REBUILDER,
 };
 use std::time::Duration;
 
@@ -33,9 +34,6 @@ const COMMIT_TRIES_MAX: usize = 20;
 const COMMIT_PAUSE: Duration = Duration::from_millis(200);
 /// The SQLSTATE classes of failures that come from the cluster or the session, and not from the rows or the expressions of an index.
 const OUTSIDE_CLASSES: [&str; 8] = ["08", "40", "53", "55", "57", "58", "72", "XX"];
-
-/// The `application_name` of automatic rebuilds. Their copies end with it, so that they drop only their own after a failure.
-pub const REBUILDER: &str = "distdb_rebuild";
 
 /// Fails with 25001 for a statement that cannot be a part of a larger transaction.
 pub fn check_alone(execution: &Execution<'_>, statement: &str) -> Result<()> {

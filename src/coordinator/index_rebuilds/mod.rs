@@ -7,7 +7,7 @@
 mod statement;
 mod withdraw;
 
-use super::{ddl::concurrent::REBUILDER, state::shared::Core};
+use super::state::shared::Core;
 use crate::{
     base::{boxed::boxed, datetime::tzdb, features::Feature, ids::ShardId, sqlstate::SqlState},
     catalog::{Catalog, Index, IndexState, Object, Table, index::Outdated, system_tablet},
@@ -16,7 +16,7 @@ use crate::{
     sql::bind::{
         index_routines::{Callees, routines_of},
         index_zones::has_unknown_time_zone,
-        outdated_indexes,
+        outdated_indexes::{self, REBUILDER},
     },
 };
 use statement::{execute, names_of};

@@ -4,7 +4,6 @@ use crate::{
     catalog::{Catalog, Index, Table, key_text::name_path},
     coordinator::{
         Session,
-        ddl::concurrent::REBUILDER,
         state::{
             access::identity::Principal,
             connection::{Connection, Startup},
@@ -13,7 +12,10 @@ use crate::{
     },
     error::Result,
     sql::{
-        bind::index_zones::{has_unknown_settings, recorded_settings},
+        bind::{
+            index_zones::{has_unknown_settings, recorded_settings},
+            outdated_indexes::REBUILDER,
+        },
         names::quote,
     },
 };

@@ -450,7 +450,8 @@ pub fn table(catalog: &Catalog, database: DatabaseId, table: &Table) -> Result<T
     for it in constraints::of_table(table).iter().filter(|it| !matches!(it.kind, Kind::Trigger(..))) {
         items.push(format!("CONSTRAINT {} {}", quote(it.name), constraint(&viewer, it, false)?));
     }
-    let indexes = table.indexes.iter().filter(|it| !it.constraint).map(|it| index(&viewer, table, it, false));
+    let indexes =
+        class::indexes(table).filter(|(_, it)| !it.constraint).map(|(_, it)| index(&viewer, table, &it, false));
     Ok(TableDefinition { items, indexes: indexes.collect::<Result<_>>()? })
 }
 
