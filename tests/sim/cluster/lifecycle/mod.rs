@@ -178,14 +178,14 @@ impl Life {
         client.only = Some(pick(&mut client.random, &self.members()).id);
     }
 
-    /// Repeats an attempt until it succeeds. After `patience` its last error is a violation, which ends the simulation.
-    async fn eventually<T>(&self, patience: Duration, mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+    /// Repeats an attempt until it succeeds. After `timeout` its last error is a violation, which ends the simulation.
+    async fn eventually<T>(&self, timeout: Duration, mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
         let Scenario { env, trace, .. } = &self.scenario;
-        let until = env.now() + patience;
+        let until = env.now() + timeout;
         loop {
             match attempt().await {
                 Ok(value) => return value,
-                Err(why) if env.now() >= until => trace.violation(format!("after {patience:?}: {why}")),
+                Err(why) if env.now() >= until => trace.violation(format!("after {timeout:?}: {why}")),
                 Err(_) => {}
             }
             env.sleep(POLL).await;
