@@ -15,7 +15,7 @@ use crate::{
     coordinator::execution::{
         Execution,
         query::{gather::targets_of, kept::Kept},
-        write::{batch_for, route_writes, send_writes},
+        write::{batch_for, hold_table, route_writes, send_writes},
     },
     error::Result,
     fragment::FragmentStream,
@@ -52,9 +52,10 @@ async fn change_rows(
 ) -> Result<(u64, Kept)> {
     if let Some(scan) = spread_scan(input) {
         let without_waits = run_fragments(execution, table, input, (&kind, returning), Some(Duration::ZERO), context);
-        match boxed(without_waits).await {
+        let changed = boxed(without_waits).await;
+        match changed {
             Err(error) if is_conflict(&error) => {}
-            changed => return changed,
+            changed => return hold_unless_run(execution, table, changed?).await,
         }
         if let Some(watch) = &mut execution.state.watch {
             watch.measured = Default::default();
@@ -68,9 +69,23 @@ async fn change_rows(
         boxed(lock_first_rows(execution, table, (input, scan), mode, context)).await?;
     }
     let patience = execution.connection.lock_timeout();
-    run_fragments(execution, table, input, (&kind, returning), patience, context).await
+    let changed = run_fragments(execution, table, input, (&kind, returning), patience, context).await?;
+    hold_unless_run(execution, table, changed).await
 }
 
+/// Fragments wait for the locks of their table and hold it. A change without any has to do that by itself.
+async fn hold_unless_run(
+    execution: &mut Execution<'_>,
+    table: &Table,
+    changed: Option<(u64, Kept)>,
+) -> Result<(u64, Kept)> {
+    match changed {
+        Some(changed) => Ok(changed),
+        None => boxed(hold_table(execution, table)).await.map(|()| (0, Kept::default())),
+    }
+}
+
+/// `None` if the condition selects no tablet, as a key of NULL or an empty list does.
 async fn run_fragments(
     execution: &mut Execution<'_>,
     table: &Arc<Table>,
@@ -78,7 +93,7 @@ async fn run_fragments(
     (kind, returning): (impl Fn() -> ModifyKind, Option<&[Expr]>),
     patience: Option<Duration>,
     context: &Arc<Context>,
-) -> Result<(u64, Kept)> {
+) -> Result<Option<(u64, Kept)>> {
     let catalog = execution.connection.catalog();
     // Before the statement is numbered: it does not read what it writes.
     let view = execution.read_view();
@@ -115,6 +130,9 @@ async fn run_fragments(
     let key: &[Expr] = if let Targets::PartitionOf(key) = &input.targets { key } else { &[] };
     let route = || Ok((only_row(input, &catalog, context)?, targets_of(input, &catalog, context)?));
     let (row, targets) = execution.connection.preemptible().run_for(key, route).await?;
+    if targets.is_empty() {
+        return Ok(None);
+    }
     if let Some((_, key)) = row {
         execution.count_op(&catalog, table, &key);
     }
@@ -131,7 +149,7 @@ async fn run_fragments(
         .race(try_join_all(starting))
         .await
         .map_err(|error| execution.connection.named(error))?;
-    end_rows(execution, streams, table, input, context).await
+    end_rows(execution, streams, table, input, context).await.map(Some)
 }
 
 /// Whether a fragment may itself send rows with a new key, or entries of global indexes, to other tablets.

@@ -141,6 +141,9 @@ fn a_change_that_finds_no_row_waits_for_its_table_and_holds_it() {
         [LOCK, "UPDATE checked SET v = v + 1", INSERT, "waits, UPDATE 1"],
         [LOCK, "DELETE FROM t WHERE k + 0 = 20", INSERT, "waits, DELETE 1"],
         [LOCK, "INSERT INTO t SELECT k + 1 FROM checked", INSERT, "waits, INSERT 0 1"],
+        [LOCK, "UPDATE t SET v = 2 WHERE k = (SELECT k FROM checked)", INSERT, "waits, UPDATE 1"],
+        [LOCK, "DELETE FROM t WHERE k IN (SELECT k FROM checked)", INSERT, "waits, DELETE 1"],
+        ["DELETE FROM t WHERE k = NULL", LOCK, "", "waits, LOCK TABLE"],
         ["UPDATE checked SET v = 1", LOCK, "", "waits, LOCK TABLE"],
         ["DELETE FROM t WHERE v = 7", LOCK, "", "waits, LOCK TABLE"],
     ]);
