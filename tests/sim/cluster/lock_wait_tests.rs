@@ -185,3 +185,22 @@ fn an_insert_without_a_majority_times_out_and_is_cancelled_only_if_it_cannot_com
         assert_eq!(outcome(&mut session, &others).await, "SELECT 0");
     });
 }
+
+#[test]
+fn a_stopped_statement_does_not_wait_for_the_release_of_advisory_locks() {
+    with_meter(THREE, |meter| async move {
+        let Scenario { env, machines, .. } = &meter.scenario;
+        meter.setup(&["CREATE TABLE t (k INT PRIMARY KEY)"]).await;
+        let mut session = meter.session(0, 0);
+        ask(&mut session, "BEGIN; SELECT pg_advisory_xact_lock(1); SET statement_timeout = 100").await.unwrap();
+        machines.all[1..].iter().for_each(|machine| machines.stop(machine, true));
+        // By then the lease has ended, and the system tablet has no leader.
+        env.sleep(Duration::from_secs(5)).await;
+        let state = env.timeout(Duration::from_secs(1), outcome(&mut session, "INSERT INTO t VALUES (1)")).await;
+        assert_eq!(state.as_deref(), Some("40001"));
+        machines.all[1..].iter().for_each(|machine| machines.start(machine).unwrap());
+        env.sleep(Duration::from_secs(15)).await;
+        assert_eq!(outcome(&mut session, "ROLLBACK").await, "ROLLBACK");
+        assert_eq!(outcome(&mut session, "SELECT pg_advisory_xact_lock(1)").await, "SELECT 1");
+    });
+}

@@ -115,8 +115,8 @@ impl AdvisoryLocks {
         let statements: Vec<u32> = unused.map(|(_, held)| held.statement).chain(owner.unfinished.take()).collect();
         self.note_holder();
         if let Some(owner) = self.owner.take_if(|_| self.held.is_empty()) {
-            let Owner { kv, .. } = *owner;
-            return boxed(kv.rollback()).await;
+            let Owner { kv, lease, .. } = *owner;
+            return boxed(kv.rollback_until(lease.rollback_overdue())).await;
         }
         let Some(owner) = &self.owner else { return };
         for statement in statements {

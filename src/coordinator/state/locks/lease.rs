@@ -4,7 +4,7 @@
 //! session-level locks is terminated, and otherwise the transaction's statements fail.
 
 use crate::{
-    base::{ids::TransactionId, limits::ADVISORY_LEASE},
+    base::{boxed::Boxed, ids::TransactionId, limits::ADVISORY_LEASE},
     coordinator::state::cancel::{Cancel, Reason},
     error::Result,
     kv::Kv,
@@ -63,6 +63,11 @@ impl Lease {
                 self.cancel.request(Reason::Terminated);
             }
         }
+    }
+
+    /// Resolves when a cancelled statement of the holder has waited long enough for the release of the locks.
+    pub fn rollback_overdue(&self) -> Boxed<'_, ()> {
+        self.cancel.rollback_overdue(self.kv.router())
     }
 
     /// Asks the leader; false if it does not have the owner's locks.
