@@ -4,20 +4,27 @@
 use super::{
     scope::{Clause, Scope},
     select_state::{SelectState, is_output_clause},
+    setting_order::depends_on_settings,
     size::check_depth,
 };
 use crate::{
-    base::sqlstate::SqlState,
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     error::{Error, Result},
     sql::{
-        expr::Expr,
+        expr::{Comparison, Expr},
         plan::{
             coordinated::{Operation, SetCall, SetFunction, SetFunctions},
-            expressions::{any, column},
+            expressions::{RoutineCalls, any, column, columns},
             logical::Logical,
         },
     },
 };
+
+const INT8: DataType = DataType::of(TypeKind::Int8);
 
 fn is_set_call(expr: &Expr) -> bool {
     matches!(expr, Expr::Call { function, .. } if function.returns_set())
@@ -65,6 +72,12 @@ impl SelectState {
             return Ok(plan);
         }
         expressions.iter().try_for_each(|expr| check_unconditional(expr))?;
+        let (early, first_early) = (computed_early(&expressions), plan.width());
+        if !early.is_empty() {
+            let mut values = columns(plan.types());
+            values.extend(early.iter().map(|place| expressions[*place].clone()));
+            plan = plan.projected(values);
+        }
         loop {
             let (width, mut calls) = (plan.width(), Vec::<Expr>::new());
             let mut open: Vec<&mut Expr> = expressions.iter_mut().rev().map(|expr| &mut **expr).collect();
@@ -78,13 +91,48 @@ impl SelectState {
                 calls.extend(Some(std::mem::replace(part, result)).filter(|_| known.is_none()));
             }
             if calls.is_empty() {
-                return Ok(plan);
+                break;
             }
-            plan =
-                plan.sequential(Operation::SetFunctions(SetFunctions::of(calls.into_iter().map(set_call).collect())));
+            let functions = SetFunctions::of(calls.into_iter().map(set_call).collect());
+            let functions = SetFunctions { has_ordinality: !early.is_empty(), ..functions };
+            plan = plan.sequential(Operation::SetFunctions(functions));
             check_depth(&plan)?;
         }
+        for (number, place) in early.into_iter().enumerate() {
+            let value = early_or_again(expressions[place].clone(), first_early + number, plan.width() - 1);
+            *expressions[place] = value;
+        }
+        Ok(plan)
     }
+}
+
+/// The places of the expressions that are computed before the set-returning calls start, because they may change settings for a call
+/// that is written behind them. There are none if calls are nested, since the results of several levels have no common number.
+fn computed_early(expressions: &[&mut Expr]) -> Vec<usize> {
+    let is_nested = |part: &Expr| is_set_call(part) && part.children().into_iter().any(has_set_call);
+    let reader = expressions.iter().position(|expr| is_set_call(expr) && depends_on_settings(expr));
+    let Some(reader) = reader.filter(|_| !expressions.iter().any(|expr| any(expr, &is_nested))) else {
+        return Vec::new();
+    };
+    let takes_turn = |place: &usize| {
+        let expr: &Expr = expressions[*place];
+        (depends_on_settings(expr) || any(expr, &|part| matches!(part, Expr::Subplan { .. })))
+            && !any(expr, &|part| is_set_call(part) || matches!(part, Expr::Correlated { .. }))
+            // Later steps recognise a row constructor, and the output that a key of ORDER BY repeats, by their form.
+            && !matches!(expr, Expr::Row(_))
+            && !expressions[*place + 1..].iter().any(|later| later.is_same(expr))
+    };
+    let early = Vec::from_iter((0..reader).filter(takes_turn));
+    let calls = RoutineCalls::of(early.iter().map(|place| &*expressions[*place]));
+    if calls == RoutineCalls::Volatile { early } else { Vec::new() }
+}
+
+/// Such an expression for each result: the first has the value in the column `early`, and the others compute it again.
+fn early_or_again(expr: Expr, early: usize, ordinality: usize) -> Expr {
+    let (data_type, one) = (expr.data_type(), Expr::Literal { value: Value::Int8(1), data_type: INT8 });
+    let (left, right) = (Box::new(column(ordinality, INT8)), Box::new(one));
+    let branches = vec![(Expr::Compare { operator: Comparison::Equal, left, right }, column(early, data_type))];
+    Expr::Case { branches, otherwise: Some(Box::new(expr)), data_type }
 }
 
 /// The results of a call do not depend on a condition around it, so none may be.
