@@ -309,13 +309,16 @@ impl Lowering<'_> {
 }
 
 fn leaf(source: Logical, ids: Vec<Id>, rows: f64, wanted: &[Id]) -> Lowered {
-    let is_wanted = set_of(wanted);
+    let mut is_wanted = set_of(wanted);
     match source {
         Logical::Virtual { relation, past, declared, columns, types } => {
             let (columns, ids) = kept(columns, &ids, &is_wanted);
             Lowered::leaf(Logical::Virtual { relation, past, declared, columns, types }, ids, rows)
         }
         Logical::Values { rows: values, types } if wanted.len() < ids.len() => {
+            // A volatile function is called for its effects too.
+            let cells = values.iter().flat_map(|row| row.iter().zip(&ids));
+            is_wanted.extend(cells.filter(|(value, _)| calls_volatile(value)).map(|(_, id)| *id));
             let values = values.into_iter().map(|row| kept(row, &ids, &is_wanted).0).collect();
             let (types, ids) = kept(types, &ids, &is_wanted);
             Lowered::leaf(Logical::Values { rows: values, types }, ids, rows)
