@@ -41,11 +41,15 @@ use crate::{
     base::{fiber, types::DataType},
     error::{Error, Result},
     sql::{
-        expr::{Context, Expr, function::Function, functions::locks::locks_or_notifies},
+        expr::{
+            Aggregate, Context, Expr,
+            function::Function,
+            functions::{locks::locks_or_notifies, routines::calls_routine},
+        },
         plan::{
             Node, Scan,
             coordinated::{Batching, Nesting, Operation},
-            expressions::{RoutineCalls, any, effects, sequences_drawn},
+            expressions::{RoutineCalls, any, effects, of_aggregate, sequences_drawn, walk},
         },
     },
 };
@@ -171,6 +175,23 @@ fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
     }
 }
 
+/// The input of an aggregation. It comes row by row if one call may change a setting that another reads for the same row.
+fn aggregated_rows(input: Box<Operator>, groups: &[Expr], aggregates: &[Aggregate]) -> Box<Operator> {
+    let all = || groups.iter().chain(aggregates.iter().flat_map(of_aggregate));
+    if RoutineCalls::of(all()) != RoutineCalls::Volatile {
+        return input;
+    }
+    let mut calls = 0_usize;
+    for expr in all() {
+        walk(expr, &mut |part| {
+            if let Expr::Call { function, .. } = part {
+                calls += usize::from(function.reads_settings() || calls_routine(*function));
+            }
+        });
+    }
+    if calls > 1 { RowByRow::over(input) } else { input }
+}
+
 /// An input with the types of its columns.
 fn typed(input: Box<Operator>, plan: &Node) -> (Box<Operator>, Vec<DataType>) {
     (input, super::output_types(plan))
@@ -224,7 +245,7 @@ impl Operator {
             }
             Node::Nested { outer, inner, nesting } => Operator::nested((input(outer)?, outer), inner, nesting, sources),
             Node::Aggregate { input: below, mode, groups, aggregates } => {
-                let below = (input(below)?, super::output_types(below));
+                let below = (aggregated_rows(input(below)?, groups, aggregates), super::output_types(below));
                 Operator::Aggregate(Box::new(HashAggregate::new(below.0, below.1, *mode, groups, aggregates)?))
             }
             Node::Sort { input: below, keys } => Operator::Sort(Box::new(Sort::new(input(below)?, keys.clone()))),
@@ -306,8 +327,11 @@ impl Operator {
                 Operator::Numbering(Box::new(Numbering::new(input, window)))
             }
             Operation::Window(window) => Operator::Window(Box::new(WindowAggregate::new(input, window, is_limited))),
-            // A routine is called only for the rows that are fetched, and finds the results of the earlier ones written.
-            Operation::SetFunctions(functions) if functions.has_routine() => {
+            // A routine is called only for the rows that are fetched, and finds the results of the earlier ones written. A change
+            // of settings holds until its row has passed the operators above.
+            Operation::SetFunctions(functions)
+                if functions.has_routine() || RoutineCalls::of(operation.expressions()) == RoutineCalls::Volatile =>
+            {
                 Operator::Unfold(Box::new(Unfold::new(RowByRow::over(input), functions)))
             }
             Operation::SetFunctions(functions) => Operator::Unfold(Box::new(Unfold::new(input, functions))),
