@@ -9,7 +9,7 @@ use crate::{
         ids::{NodeId, TabletId},
     },
     catalog::{Catalog, Keyspace, Partitioner, Replication, ReplicationMode, repartition, ring},
-    cluster::{Change, Member, Mode, Pool, Topology},
+    cluster::{Change, Feature, Member, Mode, Place, Pool, SpreadChange, Tablet, Topology},
     coordinator::state::shared::Core,
     error::Result,
     kv::history::{self, UnusedTablets},
@@ -125,6 +125,34 @@ fn spare_tablets(catalog: &Catalog, topology: &Topology) -> Vec<TabletId> {
     topology.removable(|pool| pools.contains(&pool)).into_iter().filter(|tablet| !used.contains(tablet)).collect()
 }
 
+/// The unused tablets that cannot move without dead nodes which an operator has removed, but stay because a table uses their pool.
+fn stranded_tablets(core: &Core, topology: &Topology) -> Vec<TabletId> {
+    let (catalog, control) = (core.shard.catalog(), core.shard.control());
+    let is_gone = |node: NodeId| topology.members.get(&node).is_some_and(|it| it.is_leaving) && control.is_dead(node);
+    let works = |place: &Place| !is_gone(place.seat.node);
+    let is_stuck = |tablet: &Tablet| match tablet.mode {
+        Mode::Raft => !tablet.is_available(works),
+        _ => !tablet.places().any(works),
+    };
+    let pools = used_pools(&catalog, topology);
+    let stays = |tablet: &Tablet| pools.contains(&tablet.pool) && !tablet.pool.is_ring && !tablet.is_surplus;
+    let unused = topology.unused_tablets(&catalog.tablets()).into_iter().filter(|id| !topology.is_reshaped(*id));
+    unused.filter(|id| topology.tablets.get(id).is_some_and(|it| stays(it) && is_stuck(it))).collect()
+}
+
+/// Makes those tablets spare, so that they get no partitions and the removal ends. Returns whether there were any.
+async fn retire_stranded(core: &Core, topology: &Topology) -> Result<bool> {
+    if !topology.is_enabled(Feature::PlacementRules) || stranded_tablets(core, topology).is_empty() {
+        return Ok(false);
+    }
+    // A new leader may not know all tables yet, and would take their tablets for unused.
+    core.shard.control().refresh_catalog().await?;
+    for tablet in stranded_tablets(core, topology) {
+        core.shard.control().change_topology(Change::Spread(SpreadChange::RetireTablet(tablet))).await?;
+    }
+    Ok(true)
+}
+
 pub(super) async fn run(core: Weak<Core>) {
     // The versions of the catalog and the topology at which nothing was left to do.
     let (mut settled, mut unused_since, mut balancer) = (None, None, Balancer::default());
@@ -174,13 +202,18 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>, unused: &mut
         *unused_since = None;
         return Ok(false);
     }
+    let is_removing = topology.members.values().any(|member| member.is_leaving);
+    if is_removing && boxed(retire_stranded(core, &topology)).await? {
+        return Ok(false);
+    }
     if topology.spread.is_due() {
         spread::follow_cores(core, &topology).await?;
     }
     let mut removable = |catalog: &Catalog| unused.without_history(core.shard.kv(), spare_tablets(catalog, &topology));
     if removable(&core.shard.catalog()).is_empty() {
         *unused_since = None;
-        return Ok(spare_tablets(&core.shard.catalog(), &topology).is_empty());
+        // A leaving node may yet die, which changes neither the catalog nor the topology.
+        return Ok(!is_removing && spare_tablets(&core.shard.catalog(), &topology).is_empty());
     }
     // A node that is away may have writes in these tablets. It finds them by comparing its replicas with the tablets' own.
     let is_away = |(node, member): (&NodeId, &Member)| !member.is_leaving && control.misses(*node);

@@ -463,6 +463,30 @@ fn history_on_a_dead_node_holds_up_neither_readiness_nor_jobs() {
 }
 
 #[test]
+fn a_dead_node_leaves_although_a_table_uses_the_pool_of_its_history() {
+    with_table_of(small_plan(1, 4), |scenario| async move {
+        let (mark, all) = (leave_unused_tablets(&scenario).await, &scenario.machines.all);
+        // The two get different nodes, so at least one stays.
+        for name in ["a", "b"] {
+            let create = format!("CREATE TABLE {name} (k INT PRIMARY KEY) PARTITION BY RANGE (k) WITH (rf = 1)");
+            run_on(&all[0], &[&create]).await;
+        }
+        for name in ["a", "b"] {
+            let owner = format!("SELECT owner FROM system.partitions WHERE table_name = '{name}'");
+            if run_on(&all[0], &[&owner]).await.contains("n4") {
+                run_on(&all[0], &[&format!("DROP TABLE {name}")]).await;
+            }
+        }
+        set_replace_after(&scenario, 3600).await;
+        scenario.machines.stop(&all[3], true);
+        pass(&scenario.env, 30).await;
+        remove_last_node(&scenario).await;
+        await_removal(&scenario).await;
+        assert!(count_at(&scenario, "one", mark).await.is_err_and(|why| why.contains("was removed")));
+    });
+}
+
+#[test]
 fn a_table_on_a_dead_node_holds_up_both_and_the_job_names_the_node() {
     with_table_of(small_plan(1, 4), |Scenario { env, machines, .. }| async move {
         let first = shard(&machines.all[0]);
