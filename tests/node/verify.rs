@@ -154,3 +154,19 @@ fn a_run_without_one_node_of_a_cluster_is_incomplete() {
         "{report}"
     );
 }
+
+#[test]
+fn a_generated_record_is_sound_after_its_type_has_got_a_field() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let schema = "
+        CREATE TYPE pair AS (x int, y text);
+        CREATE TABLE t (k int PRIMARY KEY, one pair GENERATED ALWAYS AS (ROW(k, 'a')::pair) STORED,
+            many pair[] GENERATED ALWAYS AS (ARRAY[ROW(k, 'a')::pair]) STORED);
+        INSERT INTO t VALUES (1)";
+    client.batch_execute(schema).unwrap();
+    client.batch_execute("ALTER TYPE pair ADD ATTRIBUTE z int").unwrap();
+    let (status, report) = verify(&node, &[]);
+    assert_eq!(status, Some(0), "{report}");
+}

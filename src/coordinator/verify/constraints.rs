@@ -6,7 +6,11 @@ use super::{
     rows::{Checker, ROWS_AT_ONCE, Row, unless_unchecked},
 };
 use crate::{
-    base::{row::encode, types::DeclaredType, value::Value},
+    base::{
+        row::encode,
+        types::{DataType, DeclaredType, Types},
+        value::Value,
+    },
     catalog::{Catalog, CheckConstraint, ForeignKey, Table},
     coordinator::{ddl::duplicates::show_columns, dml::Reference},
     error::{Error, Result},
@@ -58,13 +62,12 @@ async fn check_generated(
     checked: &mut Checked,
 ) -> Result<()> {
     let table = &*checker.part.table;
-    let column = &table.columns[position];
+    let (column, types) = (&table.columns[position], Types::new(checker.catalog.clone()));
     let value = checker.bind(|context| generated_value(table, column, context)).await?;
     for rows in rows.chunks(ROWS_AT_ONCE) {
         for (row, result) in rows.iter().zip(checker.evaluate(&value.expressions, &value.inputs, rows).await?) {
             let fault = match result {
-                // Some types have no equality, and that of others ignores case or scale.
-                Ok(values) if encode(0, &values, &[]) == encode(0, &row.values[position..=position], &[]) => continue,
+                Ok(values) if is_same(&types, &row.values[position], &values[0], column.data_type) => continue,
                 Ok(_) => "differs from the value of its expression".to_owned(),
                 Err(error) => format!("cannot be computed: {}", error.message()),
             };
@@ -72,6 +75,16 @@ async fn check_generated(
         }
     }
     Ok(())
+}
+
+/// Compares the encodings, since some types have no equality, and that of others ignores case or scale. A stored record lacks the
+/// fields that its type has got since, which its text shows as NULL.
+fn is_same(types: &Types, stored: &Value, computed: &Value, data_type: DataType) -> bool {
+    let [left, right] = [stored, computed].map(|value| encode(0, std::slice::from_ref(value), &[]));
+    left == right
+        || matches!(stored, Value::Record(_) | Value::Array(_))
+            && !computed.is_null()
+            && types.text_of(stored, data_type) == types.text_of(computed, data_type)
 }
 
 async fn check_constraint(
