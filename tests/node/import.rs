@@ -356,6 +356,10 @@ fn rows_between_stray_quotes_are_not_joined_without_a_flag() {
     let with_commas = films.replace('\t', ",").replace('\n', "\r\n");
     assert!(load("--format csv", &with_commas).contains("imported 1 row "));
     assert!(load("", "a,b\nk,\"l\nm,n\"\nx,\"y\nu,v\nz,w\"\n").contains("line 4: this could be"));
+    for (flags, year) in [("--null ?", "?"), ("", "NaN")] {
+        let told = load(flags, &format!("id\ttitle\tyear\n1\t\"Open\t{year}\n2\tInch 12\"\t1994\n"));
+        assert!(told.contains("line 2: this could be"), "{year}: {told}");
+    }
     for data in [films, with_commas.as_str(), "a|b\nx|\"y\nz|w\"\nu|v\n", "a,b,c\n\"x,y,z\nu,v\",w\nk,l,m\n"] {
         let told = load("", data);
         assert!(told.contains("line 2: this could be") && told.contains("--no-quotes"), "{data}: {told}");

@@ -9,6 +9,7 @@ use super::{
     convert::is_missing_word,
     header::is_value,
     layout::Layout,
+    number::is_special,
     options::{Format, Options},
     record::{Record, Syntax},
     table::Kind,
@@ -29,6 +30,8 @@ struct Suspect {
 pub struct QuoteCheck<'a> {
     layout: &'a Layout,
     delimiter: char,
+    /// The texts of `--null`.
+    nulls: &'a [String],
     suspects: Vec<Suspect>,
     /// Some row is complete only if its quotes are meant, has all its fields in quotes, or has a doubled quote in a quoted field.
     are_quotes_meant: bool,
@@ -36,10 +39,10 @@ pub struct QuoteCheck<'a> {
 
 impl<'a> QuoteCheck<'a> {
     /// `None` if the format or a flag has decided.
-    pub fn new(layout: &'a Layout, options: &Options) -> Option<QuoteCheck<'a>> {
+    pub fn new(layout: &'a Layout, options: &'a Options) -> Option<QuoteCheck<'a>> {
         let is_decided = options.quotes || options.format == Some(Format::Csv);
         let delimiter = layout.delimiter_with_quotes().filter(|_| !is_decided)?;
-        Some(QuoteCheck { layout, delimiter, suspects: Vec::new(), are_quotes_meant: false })
+        Some(QuoteCheck { layout, delimiter, nulls: &options.null, suspects: Vec::new(), are_quotes_meant: false })
     }
 
     /// Takes a record with its text in the file.
@@ -99,6 +102,12 @@ impl<'a> QuoteCheck<'a> {
         text.split('"').skip(1).step_by(2).all(is_spaced) && !is_spaced(text)
     }
 
+    /// Whether a column of numbers or dates could take a field.
+    fn fits_typed_column(&self, field: &str) -> bool {
+        let is_null = matches!(field, "" | "\\N") || self.nulls.iter().any(|null| null == field);
+        is_null || is_missing_word(field) || is_value(field) || is_special(field)
+    }
+
     fn suspect(&self, line: u64, text: &str) -> Option<Suspect> {
         let lines = lines_of(text).count();
         if lines < 2 || !self.has_whole_lines(text) || self.quotes_prose(text) {
@@ -107,7 +116,7 @@ impl<'a> QuoteCheck<'a> {
         let mut values = vec![0_usize; self.layout.names.len()];
         for row in lines_of(text) {
             for (count, field) in values.iter_mut().zip(row.split(self.delimiter).map(str::trim)) {
-                *count += usize::from(matches!(field, "" | "\\N") || is_missing_word(field) || is_value(field));
+                *count += usize::from(self.fits_typed_column(field));
             }
         }
         Some(Suspect { line, lines, text_fields: values.into_iter().map(|count| count < 2).collect() })
