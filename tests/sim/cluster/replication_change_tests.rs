@@ -323,6 +323,23 @@ fn automatic_bounds_stay_automatic() {
 }
 
 #[test]
+fn a_move_names_the_change_of_replication_that_it_waits_for() {
+    const MOVES: &str = "SELECT string_agg(state, ' ') FROM system.jobs WHERE id LIKE 'rows%'";
+    with_table_of(small(1), |scenario| async move {
+        let first = &scenario.machines.all[0];
+        text(first, "CREATE TABLE t (k INT PRIMARY KEY) PARTITION BY RANGE (k)").await;
+        text(first, "INSERT INTO t VALUES (1), (9)").await;
+        let mut holder = session(first);
+        ask(&mut holder, "BEGIN; LOCK t IN ACCESS SHARE MODE").await.unwrap();
+        start_blocked(first, "rf = 2").await;
+        let partitions = first.door(0).expect("it serves").coordinator.partitions();
+        let split = PartitionAction::Split { pid: 0, key: Some("5".into()) };
+        partitions.run(&TableName::table("t"), split, false).await.unwrap();
+        await_text(&scenario.env, first, MOVES, "waiting: table t is changing its replication").await;
+    });
+}
+
+#[test]
 fn a_cancellation_does_not_pause_balancing() {
     with_table_of(small_plan(1, 1), |scenario| async move {
         create(&scenario, "replication = 'raft'").await;

@@ -3,21 +3,23 @@
 use super::report::{ANSWER_MAX, ClusterReport, ask_all_cores};
 use crate::{
     base::{
-        ids::{NodeId, TabletId},
+        ids::{KeyspaceId, NodeId, TabletId},
         limits::CLOCK_OFFSET_MAX,
         time::Timestamp,
     },
+    catalog::{Catalog, replacement},
     cluster::{self, JobId, Mode, Place},
     coordinator::state::shared::Core,
     replication::multi::{AppliedSet, proto::ReplicaStatus},
     rpc::calls,
     tablet::multi::held_back_writes,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The state of all replicas, as far as it can keep a job from ending.
 pub struct Obstacles<'a> {
     report: &'a ClusterReport,
+    catalog: Arc<Catalog>,
     /// The multi-leader replicas that have answered.
     multi: BTreeMap<TabletId, Vec<(NodeId, ReplicaStatus)>>,
     /// Multi-leader replicas hold back the writes with later stamps.
@@ -35,7 +37,7 @@ impl<'a> Obstacles<'a> {
             }
         }
         let accepted_millis = core.shard.tablets().multi().now().millis() + CLOCK_OFFSET_MAX.as_millis() as u64;
-        Obstacles { report, multi, accepted_millis }
+        Obstacles { report, catalog: core.shard.catalog(), multi, accepted_millis }
     }
 
     /// One reason why a job cannot end now. A change of replication records its own.
@@ -49,10 +51,19 @@ impl<'a> Obstacles<'a> {
                 own.map(|(id, _)| *id).find_map(of_replicas)
             }
             JobId::Replica(id, _) => of_replicas(id),
-            JobId::Rows(_, source, target) => of_rows(source).or_else(|| of_rows(target)),
+            JobId::Rows(keyspace, source, target) => {
+                self.replication_change(keyspace).or_else(|| of_rows(source)).or_else(|| of_rows(target))
+            }
             JobId::Split(id) | JobId::Merge(id) => of_rows(id),
             JobId::Spread | JobId::Table(_) => None,
         }
+    }
+
+    /// No partition moves while a change of replication copies one of the keyspace's tables.
+    fn replication_change(&self, keyspace: KeyspaceId) -> Option<String> {
+        let mut tables = replacement::pending(&self.catalog).filter_map(|it| self.catalog.table(it.change.table));
+        let table = tables.find(|table| table.keyspace == keyspace)?;
+        Some(format!("table {} is changing its replication", table.name))
     }
 
     fn silent_node(&self, id: TabletId, needs_all: bool) -> Option<String> {
