@@ -72,7 +72,7 @@ pub struct Connection {
     pub seed: u64,
     pub(in crate::coordinator) login: Login,
     pub database: DatabaseId,
-    database_name: String,
+    pub(super) database_name: String,
     pub settings: Settings,
     /// See [`Connection::hold_settings`].
     pub(super) holds_settings: bool,
@@ -82,7 +82,7 @@ pub struct Connection {
     /// It has written to a multi-leader table, which no rollback undoes.
     pub has_written_replicas: bool,
     /// What expressions may know of the session, with the version of the settings and the definer that it was made for.
-    facts: Option<((u64, Option<RoleId>), Arc<SessionFacts>)>,
+    pub(super) facts: Option<((u64, Option<RoleId>), Arc<SessionFacts>)>,
     pub notices: Rc<Notices>,
     pub cancel: Rc<Cancel>,
     pub activity: Rc<SessionActivity>,

@@ -112,9 +112,42 @@ impl Connection {
     /// moment, because a function or trigger of the running statement may have added work.
     #[inline]
     pub fn has_only_rows_pending(&self) -> bool {
-        !self.advisory.is_in_use()
-            && !self.temporary.acts_on_commit()
-            && self.transaction.as_ref().is_none_or(|open| open.has_only_rows_pending() && !self.temporary.is_changed())
+        // No `..`: a new field must not compile until it is decided whether it gives the commit work.
+        let Connection {
+            advisory,
+            temporary,
+            transaction,
+            // Every way out of a transaction ends these, in `note_end`.
+            settings: _,
+            holds_settings: _,
+            cancel: _,
+            activity: _,
+            granted: _,
+            // A commit changes these only for the transaction's pending work.
+            listening: _,
+            notices: _,
+            cursor_rows: _,
+            // A commit has nothing to do for these.
+            core: _,
+            process_id: _,
+            secret: _,
+            seed: _,
+            login: _,
+            database: _,
+            database_name: _,
+            lags: _,
+            has_written_replicas: _,
+            facts: _,
+            sequences: _,
+            definer: _,
+            is_restricted: _,
+            contended: _,
+            writes_only_temporary: _,
+            statement_storages: _,
+        } = self;
+        !advisory.is_in_use()
+            && !temporary.acts_on_commit()
+            && transaction.as_ref().is_none_or(|open| open.has_only_rows_pending() && !temporary.is_changed())
     }
 
     /// Forgets a transaction that has committed in one hop.
