@@ -8,6 +8,7 @@
 # A failure prints its seed and the command that repeats it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+shared=${CONFORMANCE_SETS:-../shared}
 run() { cargo test --workspace --profile checked --test "$@" --show-output; }
 export DISTDB_THOROUGH=1
 status=0
@@ -50,13 +51,22 @@ writes() (
     start_nodes 3 demo --dir "$work/cluster" && compare $(($1 + $2)) "$2" && exit $status
 )
 
-# The external clients and the test applications on three nodes. CI runs them on one, and installs what they need.
+# The external SQL files and clients, and the test applications, on three nodes. CI runs them on one, and installs what they need.
 applications() (
   source tests/servers.sh
   start_nodes 3 demo --dir "$work/cluster" || exit 1
-  if [ -d "${CONFORMANCE_SETS:-../shared}/clients" ]; then python3 tests/conformance.py clients "${addresses##*,}" || status=1; fi
+  if [ -d "$shared/slt" ]; then python3 tests/conformance.py slt "$addresses" --only pg/ || status=1; fi
+  if [ -d "$shared/clients" ]; then python3 tests/conformance.py clients "${addresses##*,}" || status=1; fi
   tests/applications/run.py "${addresses%%,*}" || status=1
   stop_nodes && exit $status
+)
+
+# The external usage examples of the Python package, most of which start a cluster.
+python_examples() (
+  [ -d "$shared/seeds" ] || exit 0
+  source tests/servers.sh
+  python3 -m venv "$work/python" && "$work/python/bin/pip" install -q 'psycopg[binary]==3.3.11' ./tools/python &&
+    PATH="$PWD/target/checked:$PATH" "$work/python/bin/python" -B tools/python/tests/snippets.py "$shared/seeds"
 )
 
 # The node tests that use files, sockets and timers in ways of their own, on the portable back end.
@@ -97,6 +107,7 @@ case "${1:-30}" in
     cargo test --workspace --profile checked --no-fail-fast -- $(grep -v '^#' tests/long.txt) || status=1
     without_io_uring || status=1
     applications || status=1
+    python_examples || status=1
     ;;
 esac
 exit $status
