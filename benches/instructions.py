@@ -30,7 +30,8 @@ KINDS = ["instructions", "allocations"]
 # Allocations vary with the speed of the machine, and more for an operation that waits for the log.
 READ_MARGIN, WRITE_MARGIN = 0.75, 5.0
 BACKGROUND = re.compile("TableBuilder::add|statistics::(sample|sketch)")
-ATTEMPTS_MAX = 10
+SAMPLES = 2
+ATTEMPTS_MAX = 12
 SETTLE_SECONDS = 15
 SHORT_RUNS = 5
 
@@ -39,7 +40,11 @@ Counts = dict[str, dict[str, float]]
 
 
 def undisturbed(workload: Workload, pid: int, name: str, runs: int) -> Profile:
-    """Repeats a run that a flush, a compaction or an automatic ANALYZE has disturbed."""
+    """Repeats a run that a flush, a compaction or an automatic ANALYZE has disturbed.
+
+    Other periodic work only ever adds to a count, so the cheapest of a few runs is the one without it.
+    """
+    samples: list[Profile] = []
     for attempt in range(ATTEMPTS_MAX):
         run("vgdb", f"--pid={pid}", "zero")
         workload.run(name, runs, runs + attempt)
@@ -47,7 +52,9 @@ def undisturbed(workload: Workload, pid: int, name: str, runs: int) -> Profile:
         newest = max(workload.folder.glob("out.*"), key=lambda path: int(path.suffix[1:]))
         profile = Profile.parse(newest.read_text(errors="replace").splitlines())
         if not any(map(BACKGROUND.search, profile.own)):
-            return profile
+            samples.append(profile)
+        if len(samples) == SAMPLES:
+            return min(samples, key=lambda sample: sample.own.total())
     sys.exit("the node's background work does not end")
 
 
