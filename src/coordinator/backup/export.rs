@@ -29,7 +29,10 @@ use crate::{
         Kv, history,
         quorum::{Consistency, Quorums},
     },
-    rpc::calls::{ScanVersions, Version},
+    rpc::{
+        calls::{ScanVersions, Version},
+        past_catalog,
+    },
     shard::Shard,
     txn::{ReadView, Snapshot, Span},
 };
@@ -322,7 +325,7 @@ impl Export {
 
 /// The catalog at a snapshot, and its rows.
 async fn read_catalog(kv: &Kv, snapshot: Timestamp) -> Result<(Catalog, Vec<u8>)> {
-    let (rows, mut encoded) = (history::catalog_rows(kv, snapshot).await?, Vec::new());
+    let (rows, mut encoded) = (past_catalog::catalog_rows(kv.router(), snapshot).await?, Vec::new());
     rows.iter().for_each(|(key, value)| put_row(key, value, &mut encoded));
     Ok((catalog::from_rows(rows)?, encoded))
 }

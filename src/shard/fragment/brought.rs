@@ -4,30 +4,39 @@
 //! on no others (what is brought holds nothing that is brought) and have places of their own, so cores never wait for each
 //! other.
 
-use super::{FragmentStream, owner::TabletContext, source::keyspace_of};
+use super::{
+    FragmentStream,
+    moves::{MapSearch, parts_within},
+    owner::TabletContext,
+    source::keyspace_of,
+};
 use crate::{
     base::{batch::Batch, boxed::boxed},
+    catalog::Keyspace,
     error::{Error, Result},
     rpc::FragmentRequest,
     sql::{
         execute::Measurements,
         expr::Context,
-        plan::{Gather, Node, Targets, table_of},
+        plan::{Gather, Targets, table_of},
         routing::{self, Target},
     },
-    txn::ReadView,
+    txn::{ReadView, is_moved},
 };
 use std::sync::Arc;
 
 /// See the module.
 pub struct Brought {
     tablet: TabletContext,
-    plan: Arc<Node>,
+    gather: Gather,
     context: Arc<Context>,
     view: ReadView,
     /// Those that were not asked yet, the next one last.
     targets: Vec<Target>,
     stream: Option<FragmentStream>,
+    /// The target that was asked last, until it has given rows.
+    asked: Option<Target>,
+    search: MapSearch,
     watched: bool,
     measured: Measurements,
 }
@@ -51,8 +60,8 @@ impl Brought {
         let own = targets.partition_point(|target| target.tablet < tablet.id);
         targets.rotate_left(own);
         targets.reverse();
-        let (plan, measured) = (gather.input.clone(), Measurements::default());
-        Ok(Brought { tablet, plan, context, view, targets, stream: None, watched, measured })
+        let (gather, search, measured) = (gather.clone(), MapSearch::default(), Measurements::default());
+        Ok(Brought { tablet, gather, context, view, targets, stream: None, asked: None, search, watched, measured })
     }
 
     /// What the fragments did, after the end.
@@ -63,9 +72,36 @@ impl Brought {
     /// The next rows; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Batch>> {
         loop {
+            match (self.read().await, self.asked.take()) {
+                // A transaction's own writes do not move with their rows.
+                (Err(error), Some(refused)) if is_moved(&error) && self.view.transaction.is_none() => {
+                    boxed(self.reroute(refused, error)).await?;
+                }
+                (batch, _) => return batch,
+            }
+        }
+    }
+
+    /// Replaces a target with the tablets that had its rows at the snapshot, or returns its `refusal`.
+    async fn reroute(&mut self, refused: Target, refusal: Error) -> Result<()> {
+        let Some(table) = table_of(&self.gather.input) else { return Err(refusal) };
+        let differs = |map: &Keyspace| !map.owned_by(refused.tablet).covers(&refused.positions);
+        let map = self
+            .search
+            .next(self.tablet.fragments.router(), (table.keyspace, self.view.snapshot), differs)
+            .await
+            .ok_or(refusal)?;
+        self.targets.extend(parts_within(routing::targets(&self.gather, &map, &self.context)?, &refused));
+        self.stream = None;
+        Ok(())
+    }
+
+    async fn read(&mut self) -> Result<Option<Batch>> {
+        loop {
             if self.stream.is_none() {
-                let Some(Target { tablet, positions }) = self.targets.pop() else { return Ok(None) };
-                let (plan, context) = (self.plan.clone(), self.context.clone());
+                self.asked = self.targets.pop();
+                let Some(Target { tablet, positions }) = self.asked.clone() else { return Ok(None) };
+                let (plan, context) = (self.gather.input.clone(), self.context.clone());
                 let request = FragmentRequest {
                     plan,
                     context,

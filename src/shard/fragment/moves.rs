@@ -1,13 +1,19 @@
 //! Finds rows whose partition has moved, for a read that cannot start again at a later snapshot.
 //!
 //! The catalog that routes a read may be a little older or newer than its snapshot. A tablet refuses rows that it did not own at the
-//! snapshot, and keeps the versions of those that it did. So the read tries the other partition maps that this core has seen.
+//! snapshot, and keeps the versions of those that it did. So the read tries the other partition maps that this core has seen,
+//! and then that of the stored catalog at the snapshot.
 
 use crate::{
-    base::ids::{KeyspaceId, TabletId},
-    catalog::{Keyspace, Table},
+    base::{
+        boxed::boxed,
+        ids::{KeyspaceId, TabletId},
+        time::Timestamp,
+    },
+    catalog::{self, Keyspace, Table},
     error::Result,
-    rpc::Router,
+    rpc::{Router, past_catalog::catalog_rows},
+    sql::routing::Target,
     txn::{ReadView, is_moved},
 };
 use std::{sync::Arc, time::Duration};
@@ -22,6 +28,8 @@ pub struct MapSearch {
     /// The version of the map that is being tried. The newer ones have proved wrong.
     version: Option<u64>,
     pauses: u32,
+    /// The map of the stored catalog, once the others have failed.
+    stored: Option<Arc<Keyspace>>,
 }
 
 impl MapSearch {
@@ -29,10 +37,10 @@ impl MapSearch {
     pub async fn next(
         &mut self,
         router: &Router,
-        keyspace: KeyspaceId,
+        (keyspace, snapshot): (KeyspaceId, Timestamp),
         differs: impl Fn(&Keyspace) -> bool,
     ) -> Option<Arc<Keyspace>> {
-        loop {
+        while self.stored.is_none() {
             let mut maps = router.tablets().own().partition_maps(keyspace).into_iter();
             let is_open = |version: u64| self.version.is_none_or(|tried| version <= tried);
             if let Some((version, map)) = maps.find(|(version, map)| is_open(*version) && differs(map)) {
@@ -40,17 +48,26 @@ impl MapSearch {
                 return Some(map);
             }
             if self.pauses == PAUSES_MAX {
-                return None;
+                let rows = boxed(catalog_rows(router, snapshot)).await;
+                self.stored = rows.and_then(catalog::from_rows).ok()?.keyspace(keyspace).cloned();
+                break;
             }
             router.env().sleep(FIRST_PAUSE * (1 << self.pauses)).await;
             (self.version, self.pauses) = (None, self.pauses + 1);
         }
+        self.stored.clone().filter(|map| differs(map))
     }
 }
 
-/// The values of some of the first `count` rows that index entries point to. If they were elsewhere at the snapshot, `keyspace`
+/// The parts of another map's targets that replace a refused one.
+pub fn parts_within(all: Vec<Target>, refused: &Target) -> Vec<Target> {
+    let parts = all.into_iter().map(|it| Target { positions: it.positions.intersection(&refused.positions), ..it });
+    parts.filter(|part| !part.positions.is_empty()).collect()
+}
+
+/// The values of some of the first `count` keys of a table. If they were elsewhere at the snapshot, `keyspace`
 /// becomes the map that has them, and routes all `keys` anew.
-pub(super) async fn rows_of_entries(
+pub async fn read_keys(
     router: &Router,
     (view, table, keyspace): (ReadView, &Table, &mut Arc<Keyspace>),
     keys: &mut [(TabletId, Vec<u8>)],
@@ -68,7 +85,7 @@ pub(super) async fn rows_of_entries(
         }
         let differs =
             |map: &Keyspace| keys[..count].iter().any(|(tablet, key)| map.tablet_of_key(table, key) != Some(*tablet));
-        *keyspace = search.next(router, table.keyspace, differs).await.ok_or(error)?;
+        *keyspace = search.next(router, (table.keyspace, view.snapshot), differs).await.ok_or(error)?;
         for (tablet, key) in keys.iter_mut() {
             *tablet = keyspace.tablet_of_key(table, key).unwrap_or(*tablet);
         }

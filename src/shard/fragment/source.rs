@@ -10,7 +10,7 @@ use super::{
     inverted::InvertedScan,
     late::Late,
     long_entries::LongEntries,
-    moves::rows_of_entries,
+    moves::read_keys,
     output::{empty, end_row, push_row, wanted},
     owner::TabletContext,
     position::{Part, Position},
@@ -532,7 +532,7 @@ impl Source {
             return Ok(());
         }
         let (wanted, scanned) = (keys.len(), (self.view, &*self.plan.table, &mut self.keyspace));
-        let rows = rows_of_entries(self.tablet.fragments.router(), scanned, &mut self.row_keys, wanted).await?;
+        let rows = read_keys(self.tablet.fragments.router(), scanned, &mut self.row_keys, wanted).await?;
         let count = rows.len();
         for ((_, key), row) in self.row_keys.iter().zip(rows) {
             // Entry and row are written by the same transaction, so one snapshot sees both or none.

@@ -23,6 +23,7 @@ mod multi;
 mod multi_get;
 mod network;
 pub mod own_rows;
+pub mod past_catalog;
 pub(crate) mod peer;
 mod plan;
 pub mod reads;

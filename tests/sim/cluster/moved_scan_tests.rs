@@ -64,16 +64,33 @@ fn a_query_goes_on_at_its_snapshot_when_partitions_have_moved() {
 fn a_read_only_transaction_outlasts_more_moves_than_a_core_remembers() {
     for shape in [Shape::Single { cores: 2 }, Shape::Cluster { nodes: 3, cores: 1 }] {
         with_meter(shape, move |meter| async move {
-            let create = "CREATE TABLE t (k int PRIMARY KEY, v int) PARTITION BY RANGE (k)";
-            meter.setup(&[create, "INSERT INTO t SELECT n, 1 FROM generate_series(1, 50) n"]).await;
-            let (mut reader, query) = (meter.session(0, 0), "SELECT sum(v) FROM t");
-            let before = ask(&mut reader, &format!("BEGIN READ ONLY; {query}")).await.unwrap();
-            for pid in 0..40 {
-                let split = PartitionAction::Split { pid, key: Some((pid + 2).to_string()) };
-                meter.door(0, 0).coordinator.partitions().run(&TableName::table("t"), split, true).await.unwrap();
+            let create = "CREATE TABLE t (k int PRIMARY KEY, v int, u int UNIQUE, i int) PARTITION BY RANGE (k)";
+            let fill = "INSERT INTO t SELECT n, 1, n, 51 - n FROM generate_series(1, 50) n";
+            let large = "CREATE TABLE large AS SELECT n % 50 AS i FROM generate_series(1, 5000) n";
+            meter.setup(&[create, "CREATE INDEX ON t (i)", fill, large, "ANALYZE"]).await;
+            let mut queries =
+                vec!["SELECT sum(v) FROM t".to_owned(), "SELECT sum(v) FROM large JOIN t USING (i)".into()];
+            for n in [2, 3, 45] {
+                queries.extend(["k", "u", "i"].map(|column| format!("SELECT k, v FROM t WHERE {column} = {n}")));
+                queries.push(format!("SELECT k, v FROM t WHERE u IN ({n}, 7, 8) ORDER BY k"));
+                queries.push(format!("SELECT b.v FROM t a JOIN t b ON b.k = a.i WHERE a.k = {n}"));
             }
-            ask(&mut meter.session(0, 0), "UPDATE t SET v = 0").await.unwrap();
-            assert_eq!(ask(&mut reader, query).await.unwrap(), before, "{shape:?}");
+            let (mut reader, mut before) = (meter.session(0, 0), Vec::new());
+            ask(&mut reader, "BEGIN READ ONLY").await.unwrap();
+            for query in &queries {
+                before.push(ask(&mut reader, query).await.unwrap());
+            }
+            for pids in [0..1, 1..40] {
+                for pid in pids {
+                    let split = PartitionAction::Split { pid, key: Some((pid + 2).to_string()) };
+                    meter.door(0, 0).coordinator.partitions().run(&TableName::table("t"), split, true).await.unwrap();
+                }
+                ask(&mut meter.session(0, 0), "UPDATE t SET v = 0").await.unwrap();
+                for (query, before) in queries.iter().zip(&before) {
+                    let answer = ask(&mut reader, query).await.unwrap_or_else(|error| error.to_string());
+                    assert_eq!(&answer, before, "{shape:?}, {query}");
+                }
+            }
         });
     }
 }

@@ -14,6 +14,7 @@ use crate::{
     catalog::Table,
     coordinator::execution::{admission::followers::Followers, multi},
     error::Result,
+    fragment::moves,
     kv::{Kv, reads, vouched},
     rpc::calls::{self, Lookup},
     sql::{
@@ -92,6 +93,7 @@ async fn call(run: &mut Run<'_>, table: &Table, tablet: TabletId, key: Vec<u8>) 
     let (kv, view) = (run.shard.kv(), run.view.of_table(table));
     Ok(Lookup::Committed(match &mut run.mode {
         Mode::Followers(followers) => boxed(read_follower(kv, followers, view, (tablet, key))).await?,
+        Mode::Moved => boxed(read_moved(run, table, [(tablet, key)])).await?,
         Mode::Batches(batches) => batches.read((tablet, key)).await?,
         Mode::Latest { has_newer: true, .. } => return Err(Stop::Declined),
         Mode::Latest { has_read, has_newer } => {
@@ -106,6 +108,12 @@ async fn call(run: &mut Run<'_>, table: &Table, tablet: TabletId, key: Vec<u8>) 
         }
         _ => return Ok(vouched::get(kv, tablet, view, key).await?),
     }))
+}
+
+async fn read_moved(run: &Run<'_>, table: &Table, mut key: [(TabletId, Vec<u8>); 1]) -> Flow<Option<Vec<u8>>> {
+    let mut map = run.catalog.keyspace(table.keyspace).cloned().ok_or(Stop::Declined)?;
+    let values = moves::read_keys(run.shard.router(), (run.view.of_table(table), table, &mut map), &mut key, 1).await?;
+    Ok(values.into_iter().next().flatten())
 }
 
 fn batch_view(view: &ReadView, is_latest: bool) -> BatchView {

@@ -65,6 +65,8 @@ pub(super) enum Mode<'a> {
     /// From the memory of this core, or not at all.
     Cached,
     Leaders,
+    /// From the tablet that had the row of a point read at the snapshot, after another has refused it.
+    Moved,
     /// A pipeline has read the row of the point read already.
     Ahead(Option<Vec<u8>>),
     Followers(Rc<Followers>),

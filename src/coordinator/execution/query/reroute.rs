@@ -9,11 +9,14 @@ use super::{
 };
 use crate::{
     base::ids::KeyspaceId,
-    catalog::{self, Keyspace, Table},
+    catalog::{Keyspace, Table},
     coordinator::state::connection::Connection,
     error::{Error, Result},
-    fragment::{FragmentStream, moves::MapSearch},
-    kv::{Level, history},
+    fragment::{
+        FragmentStream,
+        moves::{MapSearch, parts_within},
+    },
+    kv::Level,
     sql::{
         plan::{Gather, Targets, table_of},
         routing::{self, OrderedTargets, Target},
@@ -23,15 +26,7 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Those of one query.
-pub(crate) type MapSearches = BTreeMap<KeyspaceId, MapSource>;
-
-/// Where the partition map of a snapshot comes from.
-pub(crate) enum MapSource {
-    /// The few maps that this core remembers.
-    Recent(MapSearch),
-    /// The stored catalog at the snapshot, after those have failed.
-    Stored(Option<Arc<Keyspace>>),
-}
+pub(crate) type MapSearches = BTreeMap<KeyspaceId, MapSearch>;
 
 /// Whether the queries of a transaction follow moved rows. Its snapshot can then no longer move, which only a writer depends on.
 pub(crate) fn is_allowed(connection: &Connection, view: &ReadView) -> bool {
@@ -54,19 +49,7 @@ async fn other_map(
         // Its rows have no snapshot, and are read where they are now.
         return shard.router().catalog().keyspace(id).filter(|map| differs(map)).cloned();
     }
-    let source = searches.entry(id).or_insert_with(|| MapSource::Recent(MapSearch::default()));
-    let stored = match source {
-        MapSource::Stored(map) => map.clone(),
-        MapSource::Recent(search) => {
-            if let Some(map) = search.next(shard.router(), id, differs).await {
-                return Some(map);
-            }
-            let rows = history::catalog_rows(shard.kv(), starter.view.snapshot).await;
-            rows.and_then(catalog::from_rows).ok()?.keyspace(id).cloned()
-        }
-    };
-    *source = MapSource::Stored(stored.clone());
-    stored.filter(|map| differs(map))
+    searches.entry(id).or_default().next(shard.router(), (id, starter.view.snapshot), differs).await
 }
 
 impl Iterator for Later {
@@ -110,16 +93,13 @@ pub(crate) async fn reroute(
         Targets::InOrder { pruning, reverse } => OrderedTargets::new(pruning, *reverse, map, starter.context).collect(),
         _ => routing::targets(gather, &map, starter.context)?,
     };
-    let replacing = |all: Vec<Target>| {
-        let parts = all.into_iter().map(|it| Target { positions: it.positions.intersection(&refused.positions), ..it });
-        Vec::from_iter(parts.filter(|part| !part.positions.is_empty()))
-    };
     match feed {
         Feed::Serial { later, .. } => {
-            *later = Later::Rerouted(replacing(all).into_iter(), Box::new(std::mem::replace(later, none())));
+            *later =
+                Later::Rerouted(parts_within(all, &refused).into_iter(), Box::new(std::mem::replace(later, none())));
         }
         Feed::Streams(streams) if gather.merge.is_none() => {
-            streams.extend(starter.start_all(&gather.input, replacing(all)).await?);
+            streams.extend(starter.start_all(&gather.input, parts_within(all, &refused)).await?);
         }
         // A merge gives no row before it has heard from all its streams.
         _ => *feed = Feed::Waiting { plan: gather.input.clone(), targets: all, merge: gather.merge.clone() },

@@ -7,7 +7,7 @@ use super::{
     Execution,
     admission::{Admitted, clock::point_view, followers::Followers},
     program::{self, Mode, Reads, Run, Stop},
-    query::gather::Query,
+    query::{gather::Query, reroute},
 };
 use crate::{
     base::{batch::Batch, boxed::boxed, features::Feature, time::Timestamp, value::Value},
@@ -19,7 +19,7 @@ use crate::{
         plan::{Body, Statement},
         program::ReadProgram,
     },
-    txn::{ReadView, Snapshot},
+    txn::{ReadView, Snapshot, is_moved},
 };
 use std::{
     pin::pin,
@@ -179,12 +179,46 @@ pub(super) async fn run_program(
     let outcome = super::host::drive(execution, pin!(async { Ok(run.rows(program).await) })).await;
     let rows = match outcome {
         Ok(Ok(rows)) => Ok(Some(rows)),
+        Ok(Err(Stop::Failed(error)))
+            if is_moved(&error) && !is_alone && may_follow_moves(execution, program, &run.view) =>
+        {
+            return boxed(follow_moves(execution, program, run, error)).await;
+        }
         // An error tells of the rows too.
         Ok(Err(Stop::Failed(error))) | Err(error) => Err(error),
         Ok(Err(_)) => return execution.connection.cancel.check().map(|()| None),
     };
     finish(execution, run, is_at_leaders && !is_alone, Some(context));
     rows
+}
+
+/// A read without a snapshot is planned again instead.
+fn may_follow_moves(execution: &Execution<'_>, program: &ReadProgram, view: &ReadView) -> bool {
+    !program.locks && view.snapshot != Timestamp::MAX && reroute::is_allowed(execution.connection, view)
+}
+
+/// Repeats a point read where its row was at the snapshot. Any other program leaves that to its general plan.
+async fn follow_moves<'a>(
+    execution: &mut Execution<'_>,
+    program: &'a ReadProgram,
+    mut run: Run<'a>,
+    refusal: Error,
+) -> Result<Option<Batch>> {
+    if !program.is_point {
+        return Ok(None);
+    }
+    run.mode = Mode::Moved;
+    let reading = async {
+        run.shard.control().try_refresh_catalog().await;
+        Ok(run.rows(program).await)
+    };
+    let outcome = super::host::drive(execution, pin!(reading)).await?;
+    let rows = outcome.map_err(|stop| if let Stop::Failed(error) = stop { error } else { refusal });
+    if !rows.as_ref().is_err_and(is_moved) {
+        // No tablet has the row both at this snapshot and at a later one.
+        execution.transaction().reads_mut().give_up();
+    }
+    rows.map(Some)
 }
 
 /// Counts what a program has read, and records it in the transaction.

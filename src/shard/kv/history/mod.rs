@@ -14,19 +14,18 @@ use crate::{
     base::{
         boxed::{Boxed, boxed},
         ids::TabletId,
-        key,
         sqlstate::SqlState,
         system_time::show,
         time::Timestamp,
     },
     catalog::{
-        self, Keyspace, SYSTEM_PREFIX, Table,
+        self, Keyspace, Table,
         past::{Imprecision, PastCatalog, PastTime},
     },
     cluster::{Mode, Place, Topology},
     error::{Error, Result},
-    rpc::calls,
-    txn::{Broken, ReadView, Snapshot},
+    rpc::past_catalog::catalog_rows,
+    txn::{Broken, Snapshot},
 };
 use map::{Sample, Window};
 use std::{
@@ -43,7 +42,7 @@ const SAMPLE_POLL: Duration = Duration::from_millis(50);
 pub async fn open(kv: &Kv, micros: i64) -> Result<(PastCatalog, Snapshot)> {
     let (time, unsealed) = resolve(kv, micros).await?;
     let pinned = pin(kv, time).await?;
-    let catalog = catalog::from_rows(with_retries(kv, async || catalog_rows(kv, time.snapshot).await).await?)?;
+    let catalog = catalog::from_rows(with_retries(kv, async || catalog_rows(kv.router(), time.snapshot).await).await?)?;
     Ok((PastCatalog { time, catalog, unsealed }, pinned))
 }
 
@@ -103,23 +102,6 @@ pub fn check_reachable(kv: &Kv, table: &Table, keyspace: &Keyspace) -> Result<()
     let message = format!("the history of table \"{name}\" is on nodes that cannot be reached: {nodes}");
     Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, message)
         .with_hint("Start these nodes, choose a later time, or restore the table from a backup."))
-}
-
-/// The rows of the catalog at a snapshot, which the caller keeps open.
-pub async fn catalog_rows(kv: &Kv, snapshot: Timestamp) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
-    let (system, view) = (catalog::system_tablet(&kv.router().catalog()), ReadView::at(snapshot));
-    let (mut rows, mut start) = (Vec::new(), SYSTEM_PREFIX.to_vec());
-    loop {
-        let scan = calls::ScanRange { view, start, end: key::prefix_end(&SYSTEM_PREFIX), limit: u32::MAX, owned: None };
-        let page = kv.router().call(system, scan).await?;
-        let Some((last, _)) = page.last() else { break };
-        start = key::successor(last);
-        rows.extend(page);
-    }
-    if rows.is_empty() {
-        return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the cluster has not stored its catalog yet"));
-    }
-    Ok(rows)
 }
 
 /// Reads the window, and raises the node's floor to it.
