@@ -3,6 +3,7 @@
 use super::{Catalog, Keyspace, Partition, SQL_KEYSPACE, SYSTEM_KEYSPACE};
 use crate::base::{
     ids::{KeyspaceId, TabletId},
+    limits::PARTITIONS_PER_KEYSPACE_MAX,
     position::{Intervals, hash_to_number},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,27 @@ impl Keyspace {
             let mut upper = Partition::new(bound, partitions[pid].tablet);
             upper.move_to(target);
             partitions.insert(pid + 1, upper);
+        })
+    }
+
+    /// The keyspace with the splits and merges that give it the bounds of another. It keeps its own automatic bounds.
+    pub fn with_bounds_of(&self, other: &Keyspace, candidates: &[TabletId]) -> Keyspace {
+        let mut split = self.clone();
+        for wanted in other.partitions().iter().filter(|partition| !partition.is_merging) {
+            let pid = split.pid_at(&wanted.start);
+            if split.partitions()[pid].start != wanted.start && split.partitions().len() < PARTITIONS_PER_KEYSPACE_MAX {
+                split = split.split_at(wanted.start.clone(), split.split_target(pid, candidates));
+            }
+        }
+        split.edited(|partitions| {
+            for own in partitions {
+                let theirs = &other.partitions()[other.pid_at(&own.start)];
+                if theirs.start == own.start {
+                    *own = Partition { tablet: own.tablet, target: own.target, ..theirs.clone() };
+                } else {
+                    own.is_merging |= !own.is_automatic && !own.is_split_by_load;
+                }
+            }
         })
     }
 

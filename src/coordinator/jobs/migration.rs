@@ -157,7 +157,12 @@ impl Migration<'_> {
                 Writers::Large => transactions.options().large_writers_wait,
             };
             if env.now() < began + wait_max && !self.core.stopping.get() {
-                has_met_large |= writers == Writers::Large;
+                if writers == Writers::Large {
+                    has_met_large = true;
+                    let cause =
+                        format!("a bulk load or another large transaction writes to partition {}", self.source.tablet);
+                    super::note_obstacle_of_moves(self.core, &cause);
+                }
                 env.sleep(if has_met_large { SMALL_WRITERS_WAIT } else { WRITERS_POLL }).await;
             } else if std::mem::take(&mut has_met_large) {
                 since = self.copy(token, since).await?;

@@ -30,9 +30,10 @@ use crate::{
     base::{
         boxed::boxed,
         ids::{KeyspaceId, Seat, TabletId},
+        sqlstate::SqlState,
     },
     catalog::{Catalog, repartition, replacement},
-    cluster::{Change, Topology},
+    cluster::{Change, JobId, Topology},
     env::TaskClass,
     error::{Error, Result},
     tablet::{raft::Turn, transfers::Meter},
@@ -57,6 +58,9 @@ pub(super) const RETRY: Duration = Duration::from_secs(1);
 
 /// A long schema change must not keep a job from being tried again.
 const CATALOG_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The obstacle of a job that has not got that lock in time.
+const CATALOG_LOCKED: &str = "a schema change is open";
 
 /// Longer than a move keeps a multi-leader keyspace closed.
 const REOPEN_AFTER: Duration = Duration::from_secs(4);
@@ -128,12 +132,35 @@ async fn move_partitions(core: Weak<Core>) {
                 continue;
             }
             let Some(meter) = meters.take((keyspace, source, target)) else { continue };
-            outcome = outcome.and(migrate(&core, keyspace, source, target, &meter).await);
+            let moved = migrate(&core, keyspace, source, target, &meter).await;
+            outcome = outcome
+                .and(moved.inspect_err(|error| note_failure(&core, JobId::Rows(keyspace, source, target), error)));
         }
         let pause = outcome.map_or_else(|error| retry_after(&core, &error), |()| POLL);
         let env = core.shard.env().clone();
         drop(core);
         env.sleep(pause).await;
+    }
+}
+
+/// Shows the error of an attempt as the job's obstacle, unless the job has only lost a race.
+fn note_failure(core: &Core, job: JobId, error: &Error) {
+    let note = |cause: &str| core.shard.tablets().transfers().note_obstacle(core.shard.env(), job, cause);
+    if error.state() == SqlState::LOCK_NOT_AVAILABLE {
+        note(CATALOG_LOCKED);
+        note_obstacle_of_moves(core, CATALOG_LOCKED);
+    } else if error.message() != tablet::changed().message() {
+        note(error.message());
+    }
+}
+
+/// A core makes one move at a time, so what one waits for holds up all.
+fn note_obstacle_of_moves(core: &Core, cause: &str) {
+    for (keyspace, source, target) in repartition::pending_moves(&core.shard.catalog()) {
+        if led_here(core, source).is_some() {
+            let job = JobId::Rows(keyspace, source, target);
+            core.shard.tablets().transfers().note_obstacle(core.shard.env(), job, cause);
+        }
     }
 }
 
@@ -209,7 +236,9 @@ async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
             state == Some((tablet.filled_from, tablet.emptied_into))
         };
         if !plan(&core.shard.catalog(), source, target).is_empty() {
-            let mut transaction = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await?;
+            let job = if source == id { JobId::Merge(id) } else { JobId::Split(id) };
+            let locked = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await;
+            let mut transaction = locked.inspect_err(|error| note_failure(core, job, error))?;
             if !is_running(cancel::latest_topology(core).await?) {
                 transaction.rollback().await;
                 continue;

@@ -21,10 +21,10 @@ use crate::{
     cluster::{Topology, proto::Proto},
     coordinator::state::shared::Core,
     error::Result,
-    replication::multi::proto::{Entry, Fence, FenceRequest, Freshness, MergeRequest},
+    replication::multi::proto::{DigestRequest, Entry, Fence, FenceRequest, Freshness, MergeRequest},
     rpc::{Router, calls},
-    tablet::transfers::Meter,
-    txn::{Span, Transactions, Wanted},
+    tablet::{multi, transfers::Meter},
+    txn::{Broken, Span, Transactions, Wanted},
 };
 use bytes::Bytes;
 use std::{rc::Rc, time::Duration};
@@ -61,6 +61,25 @@ impl Replicas {
             |seat: &Seat| router.call_replica(*seat, self.tablet, calls::CatchUp { request: Proto(freshness.clone()) });
         join_all(seats.iter().map(call).map(Box::pin).collect()).await.into_iter().try_for_each(|reply| reply.map(drop))
     }
+}
+
+/// Replaces the damaged records among those that were read from the replica `source`. Needs all replicas, and fails for a tie.
+pub(super) async fn replace_damaged(
+    router: &Router,
+    tablet: TabletId,
+    source: Seat,
+    entries: &mut [Entry],
+) -> Result<()> {
+    if router.tablets().own().is_broken(Broken::CopiesWithoutVote) {
+        return Ok(());
+    }
+    let places = router.topology().established(tablet);
+    let others = Vec::from_iter(places.iter().map(|place| place.seat).filter(|seat| *seat != source));
+    let ask = async |seat: Seat, request: DigestRequest| {
+        router.call_replica(seat, tablet, calls::Digest { request: Proto(request) }).await.map(|reply| reply.0)
+    };
+    let ties = Box::pin(multi::outvote_damage(entries, &others, ask)).await?;
+    ties.first().map_or(Ok(()), |tie| Err(multi::disputed_row(&router.catalog(), &entries[*tie].key)))
 }
 
 /// One move.
@@ -179,6 +198,7 @@ impl<'a> MultiMigration<'a> {
                 let WriteKind::Put(record) = kind else { return Err(changed()) };
                 entries.push(Entry { key: key.into(), record: record.into() });
             }
+            replace_damaged(self.router(), self.source.tablet, self.own_seat(), &mut entries).await?;
             let size = entries.iter().map(Entry::bytes).sum();
             bytes += size;
             if is_paced {

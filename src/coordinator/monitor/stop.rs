@@ -15,6 +15,7 @@ use crate::{
     replication::multi::AppliedSet,
     rpc::calls,
     tablet::raft::Ailment,
+    txn::Broken,
 };
 use serde::Serialize;
 use std::{
@@ -109,7 +110,10 @@ impl Survey {
                 applied.insert((TabletId(replica.tablet), seat), AppliedSet::from_runs(&replica.applied));
             }
         }
-        let unused = report.topology.unused_tablets(&core.shard.catalog().tablets());
+        let unused = match core.shard.transactions().is_broken(Broken::NeedsUnusedTablets) {
+            true => BTreeSet::new(),
+            false => report.topology.unused_tablets(&core.shard.catalog().tablets()),
+        };
         Survey { report, ailments: ailments.collect(), applied, unused }
     }
 

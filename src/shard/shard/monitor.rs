@@ -40,6 +40,7 @@ pub(super) fn report(shard: &Shard) -> CoreReport {
         replicas: tablets.replica_reports(),
         ops: shard.kv().ops().report(),
         transfers: tablets.transfers().reports(),
+        obstacles: tablets.transfers().obstacles(shard.env()),
     }
 }
 

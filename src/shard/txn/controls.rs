@@ -17,6 +17,8 @@ pub enum Broken {
     UnsealedHistory,
     /// Nodes keep old versions only for the newest sample of the time map.
     CollectsHistory,
+    /// Tablets that only hold history count for whether a node is safe to stop.
+    NeedsUnusedTablets,
     /// A leader skips the read barrier of a transaction however long ago a quorum has heard from it.
     OutdatedConfirmation,
     /// A READ COMMITTED statement that has asked for no epoch reads at its node's clock.
@@ -111,6 +113,10 @@ pub enum Broken {
     AppliesTwice,
     /// A multi-leader replica merges a record that it has rebuilt from a delta without comparing its digest.
     TrustsDeltas,
+    /// Multi-leader records are copied from one replica without a comparison with the others.
+    CopiesWithoutVote,
+    /// A multi-leader replica keeps the copies of a withdrawn move unless the job tells it to remove them.
+    KeepsWithdrawnCopies,
     /// A multi-leader replica computes a batch without the records of the commit that is being synced.
     IgnoresSyncingRecords,
     /// A node removes a replica that was replaced while it was away, with the writes that only this replica has.

@@ -7,13 +7,19 @@ use super::{
     *,
 };
 use distdb::{
-    base::ids::{Seat, ShardId, TabletId},
+    base::{
+        ids::{Seat, ShardId, TabletId},
+        time::Timestamp,
+    },
     catalog::Keyspace,
     cluster::{Change, JobId, Settings, Topology, jobs_with_ids},
     coordinator::{PartitionAction, Partitions, TableName},
+    env::sim::Faults,
+    storage::lsm::{Direction, View},
+    tablet::multi::records_of,
     txn::Broken,
 };
-use std::sync::Arc;
+use std::{ops::Bound, sync::Arc};
 
 const MODES: [&str; 3] = ["raft", "leader", "multi"];
 
@@ -256,4 +262,125 @@ fn jobs_are_cancelled_under_faults() {
         cancelled += outcome.counts.get("jobs cancelled").copied().unwrap_or(0);
     }
     assert!(cancelled > 0);
+}
+
+/// Waits until a job whose id begins with `kind` names an obstacle.
+pub(super) async fn await_obstacle(scenario: &Scenario, kind: &str, cause: &str) {
+    let deadline = scenario.env.now() + HEALED_MAX;
+    loop {
+        let states = sql(scenario, &format!("SELECT state FROM system.jobs WHERE id LIKE '{kind}%'")).await;
+        if states.split("waiting: ").skip(1).any(|rest| rest.contains(cause)) {
+            return;
+        }
+        assert!(scenario.env.now() < deadline, "no job waits for {cause:?}: {states}");
+        scenario.env.sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Starts to move the rows of a range table from a key on.
+pub(super) async fn split(scenario: &Scenario, table: &str, key: i32) {
+    let split = PartitionAction::Split { pid: 0, key: Some(key.to_string()) };
+    partitions(scenario).run(&TableName::table(table), split, false).await.unwrap();
+}
+
+/// Starts to move a replica of a table's first tablet to a node that has none, and returns that node.
+pub(super) async fn transfer<'s>(scenario: &'s Scenario, table: &str, from: usize) -> &'s Machine {
+    let tablet = keyspace(scenario, table).partitions()[0].tablet;
+    let old = topology(scenario).established(tablet);
+    let to = scenario.machines.all.iter().find(|it| old.iter().all(|place| place.seat.node != it.id)).unwrap();
+    change(scenario, Change::Transfer { tablet, from: old[from].seat.node, to: to.id }).await;
+    to
+}
+
+#[test]
+fn a_move_names_a_bulk_load_and_an_open_schema_change() {
+    let adjust: Adjust = |options| options.transactions.buffer_bytes_max = 4096;
+    with_table_of(Plan { adjust, ..small(1) }, |scenario| async move {
+        let scenario = &scenario;
+        create(scenario, "t", "PARTITION BY RANGE (k)").await;
+        let [mut loader, mut definer] = [0, 1].map(|node| session(&scenario.machines.all[node]));
+        ask(&mut loader, "BEGIN; INSERT INTO t SELECT generate_series(41, 2000)").await.unwrap();
+        split(scenario, "t", 20).await;
+        await_obstacle(scenario, "rows", "a bulk load").await;
+        ask(&mut definer, "BEGIN; CREATE TABLE other (k INT PRIMARY KEY)").await.unwrap();
+        ask(&mut loader, "COMMIT").await.unwrap();
+        await_obstacle(scenario, "rows", "a schema change is open").await;
+        ask(&mut definer, "COMMIT").await.unwrap();
+        settle(scenario).await;
+        assert_rows(scenario, "t", 2000).await;
+    });
+}
+
+#[test]
+fn moves_name_a_full_disk() {
+    let adjust: Adjust = |options| options.log.segment_bytes = 1 << 20;
+    with_table_of(Plan { adjust, ..small(1) }, |scenario| async move {
+        let (scenario, full) = (&scenario, &scenario.machines.all[2]);
+        create(scenario, "t", "PARTITION BY RANGE (k) WITH (replication = 'multi')").await;
+        create(scenario, "pair", "WITH (rf = 2, partitions = 1)").await;
+        let tablet = keyspace(scenario, "pair").partitions()[0].tablet;
+        if let Some(from) = topology(scenario).established(tablet).iter().position(|it| it.seat.node == full.id) {
+            transfer(scenario, "pair", from).await;
+            settle(scenario).await;
+        }
+        sql(scenario, "CREATE TABLE filler (v TEXT)").await;
+        full.set_disk_faults(Faults { capacity_bytes: Some(0), ..Faults::default() });
+        while shard(full).tablets().raft().unwrap().disk_failure().is_none() {
+            sql(scenario, "INSERT INTO filler VALUES (repeat('v', 100000))").await;
+        }
+        split(scenario, "t", 20).await;
+        transfer(scenario, "pair", 0).await;
+        for kind in ["rows", "replica"] {
+            await_obstacle(scenario, kind, "node n3, whose disk is full").await;
+        }
+        full.set_disk_faults(Faults::default());
+        settle(scenario).await;
+    });
+}
+
+/// Cancels a move of 20 multi-leader rows while one replica of the target is cut off.
+fn assert_copies_left(adjust: Adjust, expected: usize) {
+    with_table_of(Plan { adjust, ..small(1) }, move |scenario| async move {
+        let (scenario, machines) = (&scenario, &scenario.machines);
+        change(scenario, Change::Set { name: "replace_after".into(), value: Some(3600) }).await;
+        create(scenario, "t", "PARTITION BY RANGE (k) WITH (replication = 'multi')").await;
+        split(scenario, "t", 21).await;
+        let mut definer = session(&machines.all[0]);
+        ask(&mut definer, "BEGIN; CREATE TABLE other (k INT PRIMARY KEY)").await.unwrap();
+        await_obstacle(scenario, "rows", "a schema change is open").await;
+        scenario.env.sleep(Duration::from_secs(3)).await;
+        let map = keyspace(scenario, "t");
+        let (source, target) = (map.partitions()[0].tablet, map.partitions()[1].destination());
+        let away = &machines.all[2];
+        let copies = async || {
+            let storage = shard(away).catalog().tables().find(|table| table.name == "t").unwrap().storage;
+            let (keys, mut count) = (records_of(storage), 0);
+            let range = (Bound::Included(keys.start.to_vec()), Bound::Excluded(keys.end.to_vec()));
+            let tree = shard(away).tablets().raft().and_then(|raft| raft.replica(target)?.lsm()).unwrap();
+            let mut cursor = tree.cursor(View::at(Timestamp::MAX), range, Direction::Forward);
+            while cursor.next().await.unwrap() {
+                count += 1;
+            }
+            count
+        };
+        assert_eq!(copies().await, 20);
+        for other in &machines.all[..2] {
+            machines.simulation.cut(away.address, other.address);
+            machines.simulation.cut(other.address, away.address);
+        }
+        scenario.env.sleep(Duration::from_secs(10)).await;
+        ask(&mut definer, "ROLLBACK").await.unwrap();
+        assert!(cancel(scenario, JobId::Rows(map.id, source, target)).await);
+        scenario.env.sleep(Duration::from_secs(10)).await;
+        machines.simulation.mend_all();
+        scenario.env.sleep(Duration::from_secs(20)).await;
+        assert_eq!(copies().await, expected);
+        assert_rows(scenario, "t", 40).await;
+    });
+}
+
+#[test]
+fn a_replica_that_has_missed_a_cancellation_removes_its_copies() {
+    assert_copies_left(|_| {}, 0);
+    assert_copies_left(|options| options.transactions.broken = Some(Broken::KeepsWithdrawnCopies), 20);
 }

@@ -323,12 +323,12 @@ fn automatic_bounds_stay_automatic() {
 }
 
 #[test]
-fn a_move_names_the_change_of_replication_that_it_waits_for() {
+fn a_split_and_a_merge_wait_for_a_change_of_replication_and_outlast_it() {
     const MOVES: &str = "SELECT string_agg(state, ' ') FROM system.jobs WHERE id LIKE 'rows%'";
     with_table_of(small(1), |scenario| async move {
         let first = &scenario.machines.all[0];
-        text(first, "CREATE TABLE t (k INT PRIMARY KEY) PARTITION BY RANGE (k)").await;
-        text(first, "INSERT INTO t VALUES (1), (9)").await;
+        text(first, "CREATE TABLE t (k INT PRIMARY KEY) PARTITION BY RANGE (k) WITH (bounds = '{20}')").await;
+        text(first, "INSERT INTO t VALUES (1), (9), (21)").await;
         let mut holder = session(first);
         ask(&mut holder, "BEGIN; LOCK t IN ACCESS SHARE MODE").await.unwrap();
         start_blocked(first, "rf = 2").await;
@@ -336,6 +336,14 @@ fn a_move_names_the_change_of_replication_that_it_waits_for() {
         let split = PartitionAction::Split { pid: 0, key: Some("5".into()) };
         partitions.run(&TableName::table("t"), split, false).await.unwrap();
         await_text(&scenario.env, first, MOVES, "waiting: table t is changing its replication").await;
+        partitions.run(&TableName::table("t"), PartitionAction::Merge { pids: [1, 2] }, false).await.unwrap();
+        let starts = || Vec::from_iter(keyspace(&scenario, "t").partitions().iter().map(|it| it.start.clone()));
+        let wanted = starts()[..2].to_vec();
+        ask(&mut holder, "COMMIT").await.unwrap();
+        text(first, "ALTER TABLE t SET (rf = 2)").await;
+        settle(&scenario).await;
+        assert_eq!(starts(), wanted);
+        assert_eq!(text(first, "SELECT sum(k)::text FROM t").await, "31");
     });
 }
 

@@ -1,8 +1,9 @@
 //! The checks of `distdb verify`: they find nothing while clients write, and each finds the damage that it is for.
 
 use super::{
+    job_tests::{await_obstacle, keyspace, settle, small, split, transfer},
     statement_tests::{BALANCED, ask, session, shard},
-    tests::with_table,
+    tests::{with_table, with_table_of},
     *,
 };
 use distdb::{
@@ -17,6 +18,7 @@ use distdb::{
     sql::modify::Layout,
     storage::lsm::View,
     tablet::multi::long_entry_marker,
+    txn::Broken,
 };
 use std::sync::Arc;
 
@@ -347,6 +349,80 @@ fn no_repair_copies_a_damaged_record_and_quorum_reads_outvote_it() {
         env.sleep(BALANCED).await;
         assert!(on(first, &read("b", "quorum")).await.starts_with("XX001"));
         assert_eq!(findings(first).await.iter().filter(|line| line.contains("may be damaged")).count(), 6);
+    });
+}
+
+/// Creates a multi-leader table whose row 1 is damaged on one of its replicas, and returns the machine of that one.
+async fn with_damaged_row<'s>(scenario: &'s Scenario, table: &str, factor: usize, replica: usize) -> &'s Machine {
+    let script = format!(
+        "CREATE TABLE {table} (k int PRIMARY KEY, v text) PARTITION BY RANGE (k) \
+         WITH (replication = 'multi', rf = {factor}, write_quorum = 'all');
+        INSERT INTO {table} VALUES (1, 'sound')"
+    );
+    set_up(&scenario.machines.all[0], &script).await;
+    settle(scenario).await;
+    let tablet = keyspace(scenario, table).partitions()[0].tablet;
+    let node = shard(&scenario.machines.all[0]).control().topology().established(tablet)[replica].seat.node;
+    let damaged = scenario.machines.all.iter().find(|machine| machine.id == node).unwrap();
+    damage_record(damaged, table).await;
+    damaged
+}
+
+async fn is_sound_after_jobs(scenario: &Scenario, table: &str) -> bool {
+    settle(scenario).await;
+    let read = format!("SET distdb.read_quorum = 'one'; SELECT v = 'sound' FROM {table} WHERE k = 1");
+    let mut is_sound = true;
+    for machine in &scenario.machines.all {
+        is_sound &= on(machine, &read).await == "Bool(true)\nSELECT 1";
+    }
+    is_sound
+}
+
+/// A move reads the oldest replica, a change of replication that of its node, and a new replica any.
+fn assert_copies_sound(adjust: Adjust, expected: bool) {
+    with_table_of(Plan { nodes: 4, adjust, ..small(1) }, move |scenario| async move {
+        let (scenario, mut are_replicas_sound) = (&scenario, true);
+        with_damaged_row(scenario, "moved", 3, 0).await;
+        split(scenario, "moved", 0).await;
+        assert_eq!(is_sound_after_jobs(scenario, "moved").await, expected);
+        let damaged = with_damaged_row(scenario, "altered", 3, 0).await;
+        set_up(damaged, "ALTER TABLE altered SET (replication = 'raft')").await;
+        assert_eq!(is_sound_after_jobs(scenario, "altered").await, expected);
+        for number in 0..6 {
+            let (table, replica) = (format!("t{number}"), number % 3);
+            with_damaged_row(scenario, &table, 3, replica).await;
+            transfer(scenario, &table, replica).await;
+            are_replicas_sound &= is_sound_after_jobs(scenario, &table).await;
+        }
+        assert_eq!(are_replicas_sound, expected);
+    });
+}
+
+#[test]
+fn jobs_copy_the_record_of_the_majority() {
+    assert_copies_sound(|_| {}, true);
+}
+
+#[test]
+fn copies_without_a_vote_are_caught() {
+    assert_copies_sound(|options| options.transactions.broken = Some(Broken::CopiesWithoutVote), false);
+}
+
+#[test]
+fn jobs_wait_for_a_record_without_a_majority() {
+    with_table_of(small(1), |scenario| async move {
+        for (table, kind) in [("a", "rows"), ("b", "replica")] {
+            let damaged = with_damaged_row(&scenario, table, 2, 0).await;
+            if kind == "rows" {
+                split(&scenario, table, 0).await;
+            } else {
+                transfer(&scenario, table, 1).await;
+            }
+            await_obstacle(&scenario, kind, &format!("a row of table {table} is damaged")).await;
+            set_up(damaged, &format!("SET distdb.read_quorum = 'one'; UPDATE {table} SET v = 'sound' WHERE k = 1"))
+                .await;
+            assert!(is_sound_after_jobs(&scenario, table).await, "{kind}");
+        }
     });
 }
 

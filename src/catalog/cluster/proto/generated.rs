@@ -30,6 +30,17 @@ pub struct CoreReport {
     pub free_bytes: ::core::option::Option<u64>,
     #[prost(message, repeated, tag = "44")]
     pub transfers: ::prost::alloc::vec::Vec<TransferReport>,
+    /// Releases up to 0.3 send none.
+    #[prost(message, repeated, tag = "45")]
+    pub obstacles: ::prost::alloc::vec::Vec<JobObstacle>,
+}
+/// What has lately kept a core from going on with a job.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobObstacle {
+    #[prost(string, tag = "1")]
+    pub job: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub cause: ::prost::alloc::string::String,
 }
 /// A copy that a core makes for a job, or is about to make.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -9,7 +9,7 @@ mod generated;
 
 pub use generated::{
     AbortedStatements, BufferedWrite, CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, DiskSpace,
-    Event, Hint, HintCount, HintCounts, History, HistoryRequest, HotKey, HotKeys, Latency, LeaderState,
+    Event, Hint, HintCount, HintCounts, History, HistoryRequest, HotKey, HotKeys, JobObstacle, Latency, LeaderState,
     LeaderStatePart, LeaderStateRequest, LeadershipOffer, LoadReport, LockedKey, LogEntry, LogListing, LogReport,
     LogReportRequest, Median, MedianRequest, MemtableEntry, MemtableListing, Metric, NodeLink, NodeLinks, NodeMetrics,
     OpenTransaction, OpsFilter, PartitionLoad, PartitionOps, PendingLoad, RepairStatus, ReplicaReport, RowCounts,

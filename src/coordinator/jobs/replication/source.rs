@@ -13,16 +13,19 @@ use crate::{
         position::Intervals,
         sqlstate::SqlState,
         time::Timestamp,
-        write::Write,
+        write::{Write, WriteKind},
     },
     catalog::replacement::CopyPosition,
     cluster::{
         Place,
         proto::{MedianRequest, Proto},
     },
-    coordinator::{jobs::meters::row_bytes, state::shared::Core},
+    coordinator::{
+        jobs::{meters::row_bytes, multi_migration::replace_damaged},
+        state::shared::Core,
+    },
     error::{Error, Result},
-    replication::multi::proto::{Fence, FenceRequest, Freshness},
+    replication::multi::proto::{Entry, Fence, FenceRequest, Freshness},
     rpc::calls,
     tablet::{multi::records_of, transfers::Meter},
     txn::{Page, ReadView, Span, Wanted},
@@ -157,12 +160,20 @@ impl Source {
     async fn read(&mut self, core: &Core, since: Timestamp, keys: Range<Vec<u8>>) -> Result<Page> {
         let wanted = Wanted { span: self.span.clone(), since, from: keys.start, until: Some(keys.end) };
         let page = match self.replica {
-            Some(Place { seat, incarnation }) => {
-                core.shard.router().call_replica(seat, self.tablet, calls::ReadChanges { wanted, incarnation }).await
-            }
+            Some(replica) => self.read_replica(core, replica, wanted).await,
             None => core.shard.router().call(self.tablet, calls::ReadPage { wanted }).await,
         };
         page.inspect_err(|error| self.has_expired |= error.state() == SqlState::SNAPSHOT_TOO_OLD)
+    }
+
+    async fn read_replica(&self, core: &Core, Place { seat, incarnation }: Place, wanted: Wanted) -> Result<Page> {
+        let router = core.shard.router();
+        let page = router.call_replica(seat, self.tablet, calls::ReadChanges { wanted, incarnation }).await?;
+        let entry = |write: Write| Some(Entry { record: write.value()?.to_vec().into(), key: write.key.into() });
+        let mut entries = Vec::from_iter(page.writes.into_iter().filter_map(entry));
+        replace_damaged(router, self.tablet, seat, &mut entries).await?;
+        let write = |entry: Entry| Write { key: entry.key.into(), kind: WriteKind::Put(entry.record.into()) };
+        Ok(Page { writes: entries.into_iter().map(write).collect(), ..page })
     }
 
     async fn flush(&mut self, core: &Core, target: &Target, is_paced: bool) -> Result<()> {

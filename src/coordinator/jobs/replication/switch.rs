@@ -16,7 +16,7 @@ use crate::{
     },
     catalog::{Catalog, ReplicationMode, replacement},
     coordinator::{
-        jobs::{CATALOG_LOCK_TIMEOUT, catalog_transaction::CatalogTransaction},
+        jobs::{CATALOG_LOCK_TIMEOUT, CATALOG_LOCKED, catalog_transaction::CatalogTransaction, placement},
         state::shared::Core,
     },
     error::{Error, Result},
@@ -35,7 +35,7 @@ pub(super) async fn run(core: &Rc<Core>, copy: &mut TableCopy) -> Result<()> {
     check_hints_delivered(core, &copy.target).await?;
     // Unrelated schema changes are waited for here, while no writer is blocked.
     let unlocked = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await;
-    unlocked.map_err(|error| blocked(error, "a schema change is open"))?.rollback().await;
+    unlocked.map_err(|error| blocked(error, CATALOG_LOCKED))?.rollback().await;
     let locked = CatalogTransaction::begin_with_table(core, id).await;
     let mut transaction =
         locked.map_err(|error| blocked(error, "an open transaction uses the table or the catalog"))?;
@@ -78,6 +78,13 @@ async fn copy_last_changes(core: &Core, copy: &mut TableCopy, catalog: &Catalog)
 fn redefine(core: &Core, target: &Target, catalog: &mut Catalog) -> Result<()> {
     let table = target.check_current(core, catalog)?.clone();
     let changed = definition::changed(catalog, &table, target.hidden.multi.as_ref())?;
+    // The replacement has the bounds from the start of the job. Other tables may share a keyspace that is not ordered.
+    if let Some((old, new)) = catalog.keyspace(table.keyspace).zip(catalog.keyspace(target.hidden.keyspace))
+        && new.partitioner().is_ordered()
+    {
+        let updated = new.with_bounds_of(old, &placement::pool_tablets(&core.shard.control().topology(), new, 0));
+        catalog.put_keyspace(updated);
+    }
     replacement::switch(catalog, &table, changed, &target.hidden);
     if catalog.keyspace(target.hidden.keyspace).is_some_and(|it| it.replication.mode == ReplicationMode::Leader)
         && let Some(database) = catalog.schema(table.schema).map(|schema| schema.database)

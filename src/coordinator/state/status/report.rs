@@ -83,6 +83,10 @@ pub struct ClusterReport {
     pub replicas: BTreeMap<(TabletId, Seat), ReplicaReport>,
     /// By the id of their job.
     pub transfers: BTreeMap<String, Vec<TransferReport>>,
+    /// Likewise, what the cores that run the jobs have met.
+    pub obstacles: BTreeMap<String, String>,
+    /// The bytes that rows may still take on each node that knows them.
+    pub free_bytes: BTreeMap<NodeId, u64>,
     pub answered: BTreeSet<Seat>,
     /// By table and by the lower bound that the partition had on the reporting core.
     ops: BTreeMap<(TableId, Vec<u8>), u64>,
@@ -98,6 +102,8 @@ impl ClusterReport {
             answered,
             replicas: BTreeMap::new(),
             transfers: BTreeMap::new(),
+            obstacles: BTreeMap::new(),
+            free_bytes: BTreeMap::new(),
             ops: BTreeMap::new(),
         };
         for (seat, report) in replies.into_iter().filter_map(|(seat, reply)| Some((seat, reply?.0))) {
@@ -105,6 +111,8 @@ impl ClusterReport {
             for transfer in report.transfers {
                 all.transfers.entry(transfer.job.clone()).or_default().push(transfer);
             }
+            all.obstacles.extend(report.obstacles.into_iter().map(|it| (it.job, it.cause)));
+            all.free_bytes.extend(report.free_bytes.map(|free| (seat.node, free)));
             for counted in report.ops {
                 *all.ops.entry((TableId(counted.table), counted.start.to_vec())).or_default() += counted.ops;
             }

@@ -21,6 +21,7 @@ use crate::{
     catalog::{Catalog, replacement},
     error::{Error, Result},
     replication::multi::proto::{self, FenceRequest},
+    txn::Broken,
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
@@ -224,26 +225,23 @@ pub(super) struct Sweep {
     from: Option<Vec<u8>>,
 }
 
-/// Makes strays of the copies of withdrawn moves. The job does that too, but only on the replicas that can take its last call.
-async fn end_withdrawn_moves(replica: &Replica) -> Result<()> {
-    let (catalog, fences) = (replica.transactions().catalog(), replica.state.borrow().fences.clone());
-    for (id, fence) in fences.0.into_iter().filter(|(_, it)| it.catalog <= catalog.version()) {
-        let settled = catalog.keyspace(id).filter(|keyspace| !keyspace.is_changing());
-        if settled.is_some_and(|keyspace| !keyspace.owned_by(replica.tablet.id).covers(&fence.accepts)) {
-            // With another token, an attempt that has missed the withdrawal cannot commit if the move is planned again.
-            let (token, catalog) = (fence.token + 1, catalog.version());
-            let ended = proto::Fence { keyspace: id.0, token, catalog, ..proto::Fence::default() };
-            replica.queue.submit(Work::Fence(ended, true)).await?;
-        }
-    }
-    Ok(())
-}
-
-/// Removes the strays of all keyspaces whose fences have changed.
+/// Removes the strays of all keyspaces whose fences have changed, and the copies of withdrawn moves.
 pub(super) async fn sweep_all(replica: &Replica) -> Result<()> {
-    end_withdrawn_moves(replica).await?;
     let (catalog, fences) = (replica.transactions().catalog(), replica.state.borrow().fences.clone());
-    for (keyspace, fence) in fences.0.into_iter().filter(|(_, it)| !it.is_swept && it.catalog <= catalog.version()) {
+    for (keyspace, mut fence) in fences.0.into_iter().filter(|(_, it)| it.catalog <= catalog.version()) {
+        let settled = catalog.keyspace(keyspace).filter(|it| !it.is_changing());
+        // The job ends a withdrawn move too, but only on the replicas that can take its last call.
+        if settled.is_some_and(|it| !it.owned_by(replica.tablet.id).covers(&fence.accepts))
+            && !Broken::KeepsWithdrawnCopies.is_selected(replica.host.broken)
+        {
+            // With another token, an attempt that has missed the withdrawal cannot commit if the move is planned again.
+            (fence.token, fence.catalog) = (fence.token + 1, catalog.version());
+            let Fence { token, catalog, .. } = fence;
+            let ended = proto::Fence { keyspace: keyspace.0, token, catalog, ..proto::Fence::default() };
+            replica.queue.submit(Work::Fence(ended, true)).await?;
+        } else if fence.is_swept {
+            continue;
+        }
         let page =
             |from| replica.queue.submit(Work::Sweep(Sweep { keyspace, fence: (fence.token, fence.catalog), from }));
         for table in catalog.tables().filter(|table| table.keyspace == keyspace) {

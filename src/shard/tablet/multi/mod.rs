@@ -13,6 +13,7 @@
 //! | `pull.rs` | summaries, `FetchUpdates`, and catching up for a read |
 //! | `read.rs` | reads |
 //! | `repair.rs` | Merkle anti-entropy, which also fills a new replica |
+//! | `vote.rs` | keeps damaged records from being copied |
 //! | `collect.rs` | purges tombstones and truncates the op log |
 //! | `rules.rs` | CHECK constraints and generated columns |
 //! | `losers.rs` | the writes that lose last-write-wins conflicts |
@@ -45,6 +46,7 @@ mod replica;
 mod rules;
 mod salvage;
 mod state;
+mod vote;
 mod writer;
 
 pub use long_entries::marker as long_entry_marker;
@@ -54,6 +56,7 @@ pub use repair::records_of;
 pub use rules::BindRules;
 pub use salvage::{Salvage, StoredReplica};
 pub use state::StoredState;
+pub use vote::{disputed_row, outvote_damage};
 
 use self::{
     calls::{MultiReply, MultiRequest},

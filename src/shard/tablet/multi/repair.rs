@@ -3,7 +3,7 @@
 //! It is the check behind the op log, and the way to catch up where the op logs no longer reach: for a new replica, and for one
 //! that was away too long. Every call covers a bounded part of a key range and leaves no state behind.
 
-use super::{calls::Digest, fence::Fences, peer::Peer, pull, replica::Replica, unavailable, writer::Work};
+use super::{calls::Digest, fence::Fences, peer::Peer, pull, replica::Replica, unavailable, vote, writer::Work};
 use crate::{
     base::{
         ids::{IndexId, NodeId, PartitionId, Seat, ShardId, StorageId},
@@ -19,13 +19,14 @@ use crate::{
         proto::{DigestReply, DigestRequest, Entry, MergeRequest, RepairReply, RepairRequest},
     },
     storage::lsm::Direction,
-    txn::{ReadView, Scan, Snapshot},
+    txn::{Broken, ReadView, Scan, Snapshot},
 };
 use bytes::Bytes;
 use std::{
     ops::{Bound, Range},
     rc::Rc,
     sync::Arc,
+    time::Duration,
 };
 
 /// One reply covers at most so many records, and about so many of their bytes.
@@ -33,6 +34,8 @@ const HASHED_RECORDS_MAX: usize = 4 * merkle::TOP_SPAN as usize;
 const HASHED_BYTES: usize = 8 << 20;
 /// A reply ends with the record or segment that brings it to this size.
 const REPLY_BYTES: usize = 1 << 20;
+/// The pause before a synchronisation that has met a tie starts over. A tie lasts until an operator acts or a node returns.
+const DISPUTE_PAUSE: Duration = Duration::from_secs(2);
 
 fn start_of(storage: StorageId, index: IndexId) -> Vec<u8> {
     key::prefix(storage, index, PartitionId(0)).to_vec()
@@ -162,6 +165,8 @@ struct Repair<'a> {
     repaired: u64,
     /// A record was left out, because it could be a deleted row as well as a late write.
     has_skipped: bool,
+    /// The key of a missing record that was left out, because as many replicas contradict it as have it.
+    disputed: Option<Bytes>,
 }
 
 impl<'a> Repair<'a> {
@@ -173,6 +178,7 @@ impl<'a> Repair<'a> {
             fences: Fences::default(),
             repaired: 0,
             has_skipped: false,
+            disputed: None,
         }
     }
 
@@ -183,8 +189,9 @@ impl<'a> Repair<'a> {
         let reply = self.replica.call(self.peer.place.seat, Digest { request }).await?.0;
         (self.stable, self.fences) = (Timestamp(reply.mark), Fences::decode(&reply.fences)?);
         if !reply.entries.is_empty() {
+            let entries = self.without_damage(reply.entries.clone()).await?;
             glimpse(self.replica, self.peer).await?;
-            let merge = MergeRequest { entries: reply.entries.clone(), ..MergeRequest::default() };
+            let merge = MergeRequest { entries, ..MergeRequest::default() };
             let outcome = self.replica.queue.submit(Work::Merge(merge, complete)).await?;
             self.repaired += u64::from(outcome.changed);
             self.has_skipped |= !outcome.too_old.is_empty();
@@ -193,6 +200,31 @@ impl<'a> Repair<'a> {
             }
         }
         Ok(reply)
+    }
+
+    /// The peer's records as the majority has them. Those without a majority are empty, so that a merge skips them.
+    async fn without_damage(&mut self, mut entries: Vec<Entry>) -> Result<Vec<Entry>> {
+        let (replica, layout, mark) = (self.replica, self.replica.layout(), self.stable.0);
+        let others = layout.established.iter().filter(|it| **it != self.peer.place && it.id() != replica.name);
+        let others = Vec::from_iter(others.map(|place| place.seat));
+        // A replica that fails has no vote: it may be the one that this replica replaces.
+        let ask = async |seat: Seat, request: DigestRequest| -> Result<DigestReply> {
+            if !replica.host.is_reachable(seat) || Broken::CopiesWithoutVote.is_selected(replica.host.broken) {
+                return Ok(DigestReply::default());
+            }
+            let request = Proto(DigestRequest { mark, ..request });
+            Ok(replica.call(seat, Digest { request }).await.map(|reply| reply.0).unwrap_or_default())
+        };
+        for place in Box::pin(vote::outvote_damage(&mut entries, &others, ask)).await? {
+            let Entry { key, record } = &mut entries[place];
+            let own = read_keys(replica, vec![key.clone()]).await?.pop().unwrap_or_default().record;
+            // The writer keeps a record of the same write, and warns if the two differ.
+            if own.is_empty() || !merge::contradicts(&own, record) && merge::merge(&own, record)?.is_some() {
+                record.clear();
+                self.disputed = Some(key.clone());
+            }
+        }
+        Ok(entries)
     }
 
     async fn own_hash(&self, keys: &Range<Bytes>) -> Result<RangeHash> {
@@ -304,6 +336,15 @@ pub(super) async fn sync(replica: &Rc<Replica>, peer: &Peer) -> Result<()> {
     let applied = pull::fetch(replica, peer, Some(&AppliedSet::default())).await?.applied;
     let mut repair = Repair::new(replica, peer);
     repair.all().await?;
+    if let Some(row) = &repair.disputed {
+        let error = vote::disputed_row(&replica.transactions().catalog(), row);
+        tracing::warn!(tablet = %replica.tablet.id, %error, "a replica cannot be synchronised");
+        if let Some(raft) = &replica.host.raft {
+            raft.transfers().note_obstacle(replica.env(), job, error.message());
+        }
+        replica.env().sleep(DISPUTE_PAUSE).await;
+        return Err(error);
+    }
     if repair.has_skipped {
         return Err(unavailable("the peer has old records, and is not known to have all deletes"));
     }

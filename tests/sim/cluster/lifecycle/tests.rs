@@ -154,6 +154,11 @@ fn random_runs_find_history_that_is_collected_early() {
 }
 
 #[test]
+fn random_runs_find_history_that_keeps_a_node_from_stopping() {
+    assert_found(|options| options.transactions.broken = Some(Broken::NeedsUnusedTablets), &["is not safe to stop"]);
+}
+
+#[test]
 fn random_runs_find_a_switch_without_the_last_changes() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::SkipsLastChanges);
     assert_found(adjust, &["lacks item", "must not have item"]);
