@@ -1,18 +1,17 @@
 //! Sort keys of long texts, computed in slices.
 //!
 //! ICU4X makes a key in one call. It writes each letter's primary weight as it goes, so the sink can yield there. But it writes nothing
-//! within a run of combining marks, which takes quadratic time, nor among digits and ignorable characters. Such runs are divided,
-//! unless the text is short enough for an index: stored keys must not change.
+//! within a run of combining marks, which takes quadratic time, nor among digits and ignorable characters. Such runs are divided.
+//! Stored keys must not change, so a text that is short enough for an index is divided only where that keeps its key (`mark_runs.rs`).
 
+use super::mark_runs::{self, GRAPHEME_JOINER, is_non_starter};
 use crate::base::{fiber, limits::KEY_BYTES_MAX, unicode};
 use icu_collator::{CollationKeySink, CollatorBorrowed};
 use std::convert::Infallible;
-use unicode_normalization::char::{canonical_combining_class, is_combining_mark};
+use unicode_normalization::char::is_combining_mark;
 
 /// The longest run of marks in Unicode's stream-safe text format.
 const MARKS_MAX: usize = 30;
-/// It has no weight, and ends a run of marks.
-const GRAPHEME_JOINER: char = '\u{34f}';
 const NON_LETTERS_MAX: usize = 16 << 10;
 /// It has the lowest primary weight under all options.
 const MERGE_SEPARATOR: char = '\u{fffe}';
@@ -40,7 +39,17 @@ impl CollationKeySink for YieldingSink<'_> {
 
 /// Appends the sort key of a text.
 pub(super) fn write(collator: &CollatorBorrowed<'_>, text: &[u8], key: &mut Vec<u8>) {
-    let divided = (text.len() > KEY_BYTES_MAX).then(|| divide(&String::from_utf8_lossy(text)));
+    let key_of = |sample: &str| {
+        fiber::charge(STEP_UNITS * sample.len());
+        let mut key = Vec::new();
+        let Ok(()) = collator.write_sort_key_utf8_to(sample.as_bytes(), &mut YieldingSink(&mut key));
+        key
+    };
+    let divided = match text.len() > KEY_BYTES_MAX {
+        true => Some(divide(&String::from_utf8_lossy(text))),
+        false if text.is_ascii() => None,
+        false => std::str::from_utf8(text).ok().and_then(|text| mark_runs::divide(text, &key_of)),
+    };
     let text = divided.as_ref().map_or(text, String::as_bytes);
     let Ok(()) = collator.write_sort_key_utf8_to(text, &mut YieldingSink(key));
 }
@@ -62,12 +71,6 @@ fn divide(text: &str) -> String {
         }
     }
     divided
-}
-
-fn is_non_starter(character: char) -> bool {
-    // Three Tibetan vowels have the class zero, but decompose into marks.
-    !character.is_ascii()
-        && (canonical_combining_class(character) != 0 || matches!(character, '\u{f73}' | '\u{f75}' | '\u{f81}'))
 }
 
 /// Whether a character is a letter that has a primary weight.

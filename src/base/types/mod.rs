@@ -10,6 +10,7 @@ mod facts;
 mod functions;
 pub mod interval;
 mod long_sort_key;
+mod mark_runs;
 mod names;
 mod row_order;
 mod shapes;
