@@ -365,7 +365,17 @@ fn rows_between_stray_quotes_are_not_joined_without_a_flag() {
         assert!(told.contains("line 2: this could be") && told.contains("--no-quotes"), "{data}: {told}");
         assert!(load("--no-quotes", data).contains("imported 3 rows"), "{data}");
     }
+    for (whole, ragged) in [("Between\t", "Between"), ("Between", "Be\ttween"), ("2\tBetween\t", "x"), ("\t1992", "")] {
+        let data = films.replace(whole, ragged);
+        for data in [data.replace('\t', ","), data] {
+            assert!(load("", &data).contains("line 2: this could be"), "{data}");
+        }
+    }
+    let told = load("", "id\ttitle\tyear\n1\t\"Open\n2\tInch 12\"\t1994\n");
+    assert!(told.contains("imported 1 row ") && told.contains("read 2 lines from line 2"), "{told}");
     for data in [
+        "id,note\n1,\"one\ntwo,three\nfour\"\n2,x\n",
+        "name\tcode\nk\t\"if a:\n\tb\nc\nd\ne\"\nl\tx\n",
         "id\tnote\n1\t\"one\ntwo\"\n2\tx\n",
         "id,note\n1,\"one\ntwo,three\"\n2,x\n",
         "name,address\nAnn,\"1 Main St\nSalem, OR\"\nBo,x\n",

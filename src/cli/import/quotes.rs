@@ -1,7 +1,7 @@
 //! Tells a quoted field with line breaks from whole rows between two stray quotes, as in a file whose writer never quotes.
 //!
-//! A record is *suspect* if each of its lines has as many fields as a row. It stops the import, unless the file shows that its
-//! quotes are meant. Then it gets a note.
+//! A record of several lines is *suspect* if its quotes hide separators. It stops the import if at least half of its lines could be
+//! rows, unless the file shows that its quotes are meant. Otherwise it gets a note.
 
 use super::{
     Notes, at_line,
@@ -16,13 +16,17 @@ use super::{
 };
 use crate::{Error, Result};
 
-/// Suspects that are kept until the types of the columns are known. Each has other `text_fields` or more lines than those before it.
+/// Suspects that are kept until the types of the columns are known. Each tells something that those before it do not.
 const SUSPECTS_MAX: usize = 1000;
+/// Text often has commas, so fewer lines of it match the number of columns by chance.
+const COMMA_ROWS_MIN: usize = 3;
 
 struct Suspect {
     line: u64,
     lines: usize,
-    /// For each field, whether at most one of the lines has a number, a date or nothing there.
+    /// The lines that have as many fields as a row, or zero if they are a minority or only one.
+    rows: usize,
+    /// For each field, whether at most one of those lines has a number, a date or nothing there.
     text_fields: Vec<bool>,
 }
 
@@ -33,7 +37,7 @@ pub struct QuoteCheck<'a> {
     /// The texts of `--null`.
     nulls: &'a [String],
     suspects: Vec<Suspect>,
-    /// Some row is complete only if its quotes are meant, has all its fields in quotes, or has a doubled quote in a quoted field.
+    /// Some row has all its fields in quotes, has a doubled quote in a quoted field, or needs its quotes and is no suspect.
     are_quotes_meant: bool,
 }
 
@@ -54,16 +58,16 @@ impl<'a> QuoteCheck<'a> {
         let suspect = self.suspect(record.line, text);
         if !self.layout.takes_fields(record.fields.len()) {
             // The quotes are in different columns.
-            return suspect.map_or(Ok(()), |suspect| Err(suspect.error()));
+            return suspect.filter(|it| it.rows > 0).map_or(Ok(()), |suspect| Err(suspect.error()));
         }
         let mut fields = (0..record.fields.len()).map(|position| record.field(position));
         self.are_quotes_meant = self.are_quotes_meant
             || quoted == record.fields.len()
             || fields.any(|field| field.syntax == Syntax::Quoted && field.text.contains('"'))
-            || !self.has_whole_lines(text);
+            || suspect.is_none() && !lines_of(text).all(|line| self.is_whole(line));
         if let Some(suspect) = suspect
             && self.suspects.len() < SUSPECTS_MAX
-            && self.suspects.iter().all(|other| other.text_fields != suspect.text_fields || other.lines < suspect.lines)
+            && !self.suspects.iter().any(|other| other.covers(&suspect))
         {
             self.suspects.push(suspect);
         }
@@ -75,15 +79,20 @@ impl<'a> QuoteCheck<'a> {
         let of_header = self.suspect(self.layout.first_line, header);
         let suspects = || of_header.iter().chain(&self.suspects);
         let typed = || columns.iter().filter(|it| matches!(it.kind, Some(Kind::Integer | Kind::Number | Kind::Date)));
-        let fits = |suspect: &&Suspect| typed().all(|column| suspect.text_fields.get(column.field) != Some(&true));
-        // Text often has commas, so two lines of it match the number of columns by chance.
-        let lines_min = if self.delimiter == ',' && typed().next().is_none() { 3 } else { 2 };
+        let fits = |suspect: &Suspect| typed().all(|column| suspect.text_fields.get(column.field) != Some(&true));
+        let rows_min = if self.delimiter == ',' && typed().next().is_none() { COMMA_ROWS_MIN } else { 2 };
         let is_quoted = |name: &str| name.strip_prefix('"').is_some_and(|rest| rest.ends_with('"'));
         let are_quotes_meant = self.are_quotes_meant || header.split(self.delimiter).map(str::trim).all(is_quoted);
-        if !are_quotes_meant && let Some(suspect) = suspects().filter(|it| it.lines >= lines_min).find(fits) {
+        let could_be_rows = |suspect: &Suspect| suspect.rows >= rows_min && fits(suspect);
+        let are_quotes_needed = self.suspects.iter().any(|it| it.is_ragged() && !could_be_rows(it));
+        if !are_quotes_meant
+            && !are_quotes_needed
+            && let Some(suspect) = suspects().find(|it| could_be_rows(it))
+        {
             return Err(suspect.error());
         }
-        if let Some(Suspect { line, lines, .. }) = suspects().next() {
+        let noted = suspects().find(|it| it.rows > 0).or(suspects().next().filter(|_| !are_quotes_meant));
+        if let Some(Suspect { line, lines, .. }) = noted {
             notes.push(format!(
                 "read {lines} lines from line {line} on as one row with a quoted field (see --no-quotes)"
             ));
@@ -91,15 +100,15 @@ impl<'a> QuoteCheck<'a> {
         Ok(())
     }
 
-    fn has_whole_lines(&self, text: &str) -> bool {
-        lines_of(text).all(|line| self.layout.takes_fields(line.split(self.delimiter).count()))
+    fn is_whole(&self, line: &str) -> bool {
+        self.layout.takes_fields(line.split(self.delimiter).count())
     }
 
     /// Whether a space or a line break follows the separators inside the quotes but not the others, as in an address.
     fn quotes_prose(&self, text: &str) -> bool {
         let gaps: &[char] = if matches!(self.delimiter, ',' | ';') { &[' ', '\r', '\n'] } else { &[' '] };
         let is_spaced = |part: &str| part.split(self.delimiter).skip(1).all(|rest| rest.starts_with(gaps));
-        text.split('"').skip(1).step_by(2).all(is_spaced) && !is_spaced(text)
+        quoted_parts(text).all(is_spaced) && !is_spaced(text)
     }
 
     /// Whether a column of numbers or dates could take a field.
@@ -110,20 +119,38 @@ impl<'a> QuoteCheck<'a> {
 
     fn suspect(&self, line: u64, text: &str) -> Option<Suspect> {
         let lines = lines_of(text).count();
-        if lines < 2 || !self.has_whole_lines(text) || self.quotes_prose(text) {
+        if lines < 2 || self.quotes_prose(text) {
             return None;
         }
+        let whole_lines = || lines_of(text).filter(|line| self.is_whole(line));
+        let whole = whole_lines().count();
+        if whole < lines && !quoted_parts(text).any(|part| part.contains(self.delimiter)) {
+            return None;
+        }
+        let rows = if whole >= 2 && 2 * whole >= lines { whole } else { 0 };
         let mut values = vec![0_usize; self.layout.names.len()];
-        for row in lines_of(text) {
+        for row in whole_lines() {
             for (count, field) in values.iter_mut().zip(row.split(self.delimiter).map(str::trim)) {
                 *count += usize::from(self.fits_typed_column(field));
             }
         }
-        Some(Suspect { line, lines, text_fields: values.into_iter().map(|count| count < 2).collect() })
+        Some(Suspect { line, lines, rows, text_fields: values.into_iter().map(|count| count < 2).collect() })
     }
 }
 
 impl Suspect {
+    /// Whether a line has the wrong number of fields.
+    fn is_ragged(&self) -> bool {
+        self.rows < self.lines
+    }
+
+    /// Whether a later suspect adds nothing to this one.
+    fn covers(&self, later: &Suspect) -> bool {
+        self.text_fields == later.text_fields
+            && self.is_ragged() == later.is_ragged()
+            && self.rows.min(COMMA_ROWS_MIN) == later.rows.min(COMMA_ROWS_MIN)
+    }
+
     fn error(&self) -> Error {
         let message = format!("this could be one row with line breaks in a quoted field, or {} rows", self.lines);
         at_line(self.line, message, "Give --quotes for the first or --no-quotes for the second.")
@@ -132,4 +159,8 @@ impl Suspect {
 
 fn lines_of(text: &str) -> impl Iterator<Item = &str> {
     text.split(['\n', '\r']).filter(|line| !line.trim().is_empty())
+}
+
+fn quoted_parts(text: &str) -> impl Iterator<Item = &str> {
+    text.split('"').skip(1).step_by(2)
 }
