@@ -170,3 +170,28 @@ fn a_generated_record_is_sound_after_its_type_has_got_a_field() {
     let (status, report) = verify(&node, &[]);
     assert_eq!(status, Some(0), "{report}");
 }
+
+#[test]
+fn a_generated_column_is_no_fault_after_a_change_of_its_type() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let schema = "
+        CREATE FUNCTION third(k int) RETURNS numeric IMMUTABLE LANGUAGE sql AS 'SELECT k / 3.0';
+        CREATE TABLE t (k int PRIMARY KEY, rewritten int GENERATED ALWAYS AS (third(k)) STORED,
+            widened numeric(8, 2) GENERATED ALWAYS AS (k / 3.0) STORED);
+        INSERT INTO t VALUES (1);
+        ALTER TABLE t ALTER rewritten TYPE float8;
+        ALTER TABLE t ALTER widened TYPE numeric";
+    client.batch_execute(schema).unwrap();
+    let (status, report) = verify(&node, &[]);
+    assert_eq!((status, report.matches("after a change of its type").count()), (Some(0), 2), "{report}");
+
+    // A column that was computed again is checked again.
+    let changes = "
+        ALTER TABLE t ALTER rewritten SET EXPRESSION AS (third(k));
+        CREATE OR REPLACE FUNCTION third(k int) RETURNS numeric IMMUTABLE LANGUAGE sql AS 'SELECT 0.0'";
+    client.batch_execute(changes).unwrap();
+    let (status, report) = verify(&node, &[]);
+    assert_eq!(status, Some(1), "{report}");
+}

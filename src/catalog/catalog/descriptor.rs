@@ -341,6 +341,10 @@ pub struct Column {
     /// `generated` was declared VIRTUAL. Its values are stored all the same. Needs the feature `recent_sql`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_virtual: bool,
+    /// A change of its type has converted the values of `generated` instead of computing them again, so they may differ from the
+    /// expression. Needs the feature `corrected_keys`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_converted: bool,
     /// Those of ALTER COLUMN … SET (…), each as `name=value`. Needs the feature `recent_sql`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
@@ -380,6 +384,7 @@ impl Column {
             identity: None,
             generated: None,
             is_virtual: false,
+            is_converted: false,
             options: Vec::new(),
             domain: None,
             statistics: None,

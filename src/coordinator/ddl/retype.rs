@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{ColumnId, TableId},
         sqlstate::SqlState,
         types::{DataType, DeclaredType, TypeKind},
@@ -69,6 +70,8 @@ pub async fn set_types(execution: &mut Execution<'_>, old: &Arc<Table>, changes:
             column.data_type = if is_key_column(old, column.id) { to.with_value_keys() } else { to };
         }
         (column.domain, column.storage) = (change.to.domain, None);
+        column.is_converted |=
+            column.generated.is_some() && execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys);
         assignments.push((position, value));
     }
     let rewrites = impacts.values().any(|impact| *impact == Impact::Rows);
@@ -94,7 +97,9 @@ pub async fn set_expression(
     let column = &old.columns[position];
     let is_generated = |at: usize| old.columns[at].generated.is_some();
     let sql = bound(execution, |bind| generation_expression(text, (old, column), is_generated, bind)).await?;
-    let new = change_table(execution, old.id, |table| table.columns[position].generated = Some(sql))?;
+    let new = change_table(execution, old.id, |table| {
+        (table.columns[position].generated, table.columns[position].is_converted) = (Some(sql), false);
+    })?;
     let declared = DeclaredType { data_type: column.data_type, domain: column.domain };
     let value =
         bound(execution, |bind| within_domain(added_value(&new, &new.columns[position], bind)?, declared, bind))

@@ -2,7 +2,7 @@
 
 use super::{
     FindingKind,
-    finding::Checked,
+    finding::{Checked, Fault},
     rows::{Checker, ROWS_AT_ONCE, Row, unless_unchecked},
 };
 use crate::{
@@ -71,6 +71,14 @@ async fn check_generated(
                 Ok(_) => "differs from the value of its expression".to_owned(),
                 Err(error) => format!("cannot be computed: {}", error.message()),
             };
+            if column.is_converted {
+                let message = format!(
+                    "generated column \"{}\" differs from its expression after a change of its type",
+                    column.name
+                );
+                checked.faults.insert(Fault { at: Vec::new(), kind: FindingKind::Skipped, key: None, message });
+                return Ok(());
+            }
             row.report(table, FindingKind::BadRow, format!("generated column \"{}\" {fault}", column.name), checked);
         }
     }
