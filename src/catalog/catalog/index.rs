@@ -76,6 +76,10 @@ pub struct Index {
     /// The key columns that are not in the order of their bytes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub collated: Vec<super::collation::CollatedKey>,
+    /// If it is the copy that an automatic rebuild fills, the oid of the index that will get its entries. No user has made such a
+    /// copy, so it is no part of the schema that users see. Needs the feature `corrected_keys`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<u32>,
 }
 
 /// Raised by a release that changes the result of an immutable expression. `sql/bind/outdated_indexes.rs` says which are affected.
@@ -259,6 +263,7 @@ impl Index {
             parameters: Vec::new(),
             zone_rules: None,
             collated: Vec::new(),
+            copy_of: None,
         }
     }
 

@@ -103,11 +103,13 @@ pub async fn rebuild(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Re
     lock(execution, id, Step::Declare).await?;
     let table = current_table(execution, id)?;
     let old = &table.indexes[place_of(&table, oid)?];
-    let is_automatic = execution.connection.settings.get("application_name").is_some_and(|name| name == REBUILDER);
+    let is_automatic = execution.connection.settings.get("application_name").is_some_and(|name| name == REBUILDER)
+        && execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys);
     let name = free_name(&old.name, "", if is_automatic { REBUILDER } else { "ccnew" }, |name| {
         is_name_taken(execution, &table, name)
     });
-    build(execution, id, Index { name, constraint: false, ..old.clone() }, Some(oid)).await
+    let copy = Index { name, constraint: false, copy_of: is_automatic.then_some(oid), ..old.clone() };
+    build(execution, id, copy, Some(oid)).await
 }
 
 /// Gives a GIN index that was recorded without entries its entries, or carries on with that. If it is interrupted, the index stays

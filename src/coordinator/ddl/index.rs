@@ -278,7 +278,9 @@ pub async fn reindex(execution: &mut Execution<'_>, reindex: &Reindex) -> Result
         // A concurrent build commits, and so ends the locks that the statement began with.
         let Ok(table) = current_table(execution, id) else { continue };
         dml::check_no_pending_events(execution, &table, "REINDEX")?;
-        for index in table.indexes.iter().filter(|index| reindex.only.is_none_or(|oid| oid == index.oid)) {
+        // The hidden copy of an automatic rebuild must never become valid.
+        let visible = table.indexes.iter().filter(|index| index.copy_of.is_none());
+        for index in visible.filter(|index| reindex.only.is_none_or(|oid| oid == index.oid)) {
             if reindex.concurrently && reindex.only.is_none() && !index.state.is_built() {
                 let message = format!("cannot reindex invalid index \"{}\" concurrently, skipping", index.name);
                 execution.connection.warning(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));

@@ -15,7 +15,6 @@ use crate::{
     coordinator::execution::Execution,
     error::Result,
     sql::{
-        bind::outdated_indexes::is_rebuild_copy,
         keys,
         syntax::{
             sequence::SequenceClauses,
@@ -86,7 +85,7 @@ pub async fn copy(
     if options.identity {
         copy_identities(execution, id, &source, first).await?;
     }
-    for index in source.indexes.iter().filter(|index| options.indexes && !is_rebuild_copy(index)) {
+    for index in source.indexes.iter().filter(|index| options.indexes && index.copy_of.is_none()) {
         let oid = copy_index(execution, id, index, &columns).await?;
         comments.push((Address::of(index.oid), Address::of(oid)));
     }

@@ -11,12 +11,12 @@ use super::state::shared::Core;
 use crate::{
     base::{boxed::boxed, datetime::tzdb, features::Feature, ids::ShardId, sqlstate::SqlState},
     catalog::{Catalog, Index, IndexState, Object, Table, index::Outdated, system_tablet},
-    error::{Error, Result},
+    error::Error,
     shard::Shard,
     sql::bind::{
         index_routines::{Callees, routines_of},
         index_zones::has_unknown_time_zone,
-        outdated_indexes::{self, REBUILDER},
+        outdated_indexes,
     },
 };
 use statement::{execute, names_of};
@@ -39,7 +39,7 @@ pub fn troubles(shard: &Shard) -> Vec<Error> {
     let catalog = shard.catalog();
     // During a rolling upgrade they are expected, and no rebuild would help.
     let is_trouble = |reason: &Outdated| *reason != Outdated::Corrected || all_nodes_agree(shard, *reason);
-    let indexes = indexes(&catalog).filter_map(|(table, index)| {
+    let indexes = indexes(&catalog).filter(|(_, index)| index.copy_of.is_none()).filter_map(|(table, index)| {
         let reason = outdated(shard, &catalog, table, index).filter(is_trouble)?;
         let (database, name) = names_of(&catalog, table, index)?;
         let remedy = match is_left_to_owner(&catalog, table, index) {
@@ -106,6 +106,10 @@ fn is_due(shard: &Shard, catalog: &Catalog, table: &Table, index: &Index) -> boo
         && !is_left_to_owner(catalog, table, index)
 }
 
+fn is_leader(shard: &Shard) -> bool {
+    shard.tablets().peek(system_tablet(&shard.catalog())).is_some()
+}
+
 /// Logs new troubles and withdraws indexes on the first core, and rebuilds them on the leader's, until the core stops.
 pub(super) async fn run(core: Weak<Core>) {
     let (mut withdrawn_at, mut rebuilt_at) = (None, None);
@@ -123,8 +127,7 @@ pub(super) async fn run(core: Weak<Core>) {
                 withdrawn_at = versions;
             }
         }
-        let is_leader = shard.tablets().peek(system_tablet(&shard.catalog())).is_some();
-        if is_leader && rebuilt_at != versions && rebuild_all(&core, &mut backoffs).await {
+        if is_leader(shard) && rebuilt_at != versions && rebuild_all(&core, &mut backoffs).await {
             rebuilt_at = versions;
         }
         let env = shard.env().clone();
@@ -158,17 +161,17 @@ struct Backoff {
 /// False if it must be tried again. `backoffs` is by the oids of the indexes.
 async fn rebuild_all(core: &Rc<Core>, backoffs: &mut BTreeMap<u32, Backoff>) -> bool {
     let (catalog, mut earlier) = (core.shard.catalog(), std::mem::take(backoffs));
-    let is_clean = drop_copies(core).await.is_ok();
+    let is_clean = drop_copies(core).await;
     for (table, index) in indexes(&catalog).filter(|(table, index)| is_due(&core.shard, &catalog, table, index)) {
         let Backoff { pause, left } = earlier.remove(&index.oid).unwrap_or_default();
-        if left > 0 || !is_clean || core.stopping.get() {
+        if left > 0 || !is_clean || core.stopping.get() || !is_leader(&core.shard) {
             backoffs.insert(index.oid, Backoff { pause, left: left.saturating_sub(1) });
         } else if let Err(error) = boxed(execute(core, "REINDEX", table, index)).await {
             tracing::warn!(%error, "index \"{}\" could not be rebuilt", index.name);
             let pause = (2 * pause).clamp(1, if index.awaits_entries() { FILL_PAUSE_MAX } else { REBUILD_PAUSE_MAX });
             backoffs.insert(index.oid, Backoff { pause, left: pause });
             // The next poll tries again.
-            let _ = drop_copies(core).await;
+            drop_copies(core).await;
         } else {
             tracing::info!("index \"{}\" was rebuilt", index.name);
         }
@@ -176,17 +179,14 @@ async fn rebuild_all(core: &Rc<Core>, backoffs: &mut BTreeMap<u32, Backoff>) -> 
     is_clean && backoffs.is_empty()
 }
 
-/// Drops what failed or interrupted rebuilds have left.
-async fn drop_copies(core: &Rc<Core>) -> Result<()> {
+/// Drops what failed or interrupted rebuilds have left. False if it must be tried again.
+async fn drop_copies(core: &Rc<Core>) -> bool {
     let catalog = core.shard.catalog();
-    for (table, index) in indexes(&catalog).filter(|(_, it)| it.name.contains(REBUILDER)) {
-        // REINDEX TABLE makes a copy valid.
-        let is_original = |other: &Index| {
-            other.oid != index.oid && other.columns == index.columns && other.stored_sql().eq(index.stored_sql())
-        };
-        if index.stored_sql().next().is_some() && (!index.state.is_built() || table.indexes.iter().any(is_original)) {
-            boxed(execute(core, "DROP", table, index)).await?;
+    for (table, index) in indexes(&catalog).filter(|(_, index)| index.copy_of.is_some()) {
+        // A former leader would drop the copy that its successor is filling.
+        if !is_leader(&core.shard) || boxed(execute(core, "DROP", table, index)).await.is_err() {
+            return false;
         }
     }
-    Ok(())
+    true
 }

@@ -1,6 +1,7 @@
 //! Runs the statements of an automatic rebuild, each in a session of its own.
 
 use crate::{
+    base::features::Feature,
     catalog::{Catalog, Index, Table, key_text::name_path},
     coordinator::{
         Session,
@@ -27,10 +28,12 @@ pub fn names_of(catalog: &Catalog, table: &Table, index: &Index) -> Option<(Stri
     Some((database.to_owned(), format!("{}.{}", quote(schema), quote(&index.name))))
 }
 
-/// Runs `command INDEX CONCURRENTLY` under the settings of the index's last build.
+/// Runs `command INDEX` under the settings of the index's last build, concurrently if possible.
 pub async fn execute(core: &Rc<Core>, command: &str, table: &Table, index: &Index) -> Result<()> {
     let Some((database, name)) = names_of(&core.shard.catalog(), table, index) else { return Ok(()) };
-    let statement = format!("{command} INDEX CONCURRENTLY {name}");
+    // Older builds would not keep `Index::copy_of`. An index without entries is filled without a copy.
+    let is_concurrent = index.awaits_entries() || core.shard.router().is_enabled(Feature::CorrectedKeys);
+    let statement = format!("{command} INDEX {}{name}", if is_concurrent { "CONCURRENTLY " } else { "" });
     // The database's own defaults must not stop a rebuild.
     let settings = [
         ("application_name", REBUILDER),

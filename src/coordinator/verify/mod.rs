@@ -209,7 +209,7 @@ impl Selection {
 /// A fault for each index of a table with keys of other time zone rules, and a note for each that only may have other keys.
 fn outdated_indexes(core: &Core, catalog: &Catalog, table: &Table) -> Vec<Finding> {
     let are_recorded = core.shard.router().is_enabled(Feature::BoundDefinitions);
-    let findings = table.indexes.iter().filter_map(|index| {
+    let findings = table.indexes.iter().filter(|index| index.copy_of.is_none()).filter_map(|index| {
         let reason = reason(catalog, table, index, are_recorded)?;
         let (table, message) = (qualified_name(catalog, table), reason.describe(index));
         Some(match reason {
@@ -222,7 +222,8 @@ fn outdated_indexes(core: &Core, catalog: &Catalog, table: &Table) -> Vec<Findin
 
 /// The notes about the parts of a table that promise nothing, and so are not checked.
 fn skipped(catalog: &Catalog, table: &Table) -> Vec<Finding> {
-    let indexes = table.indexes.iter().filter(|index| index.method.has_entries() && !index.is_complete());
+    let indexes = table.indexes.iter().filter(|index| index.copy_of.is_none());
+    let indexes = indexes.filter(|index| index.method.has_entries() && !index.is_complete());
     let indexes = indexes.map(|index| match index.state == crate::catalog::IndexState::Stale {
         true => format!("index \"{}\" is stale, because a function that it calls has changed", index.name),
         false => format!("index \"{}\" is invalid or being built", index.name),

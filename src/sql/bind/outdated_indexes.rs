@@ -22,13 +22,8 @@ const DICTIONARIES: [&str; 7] = ["to_ts", "ts_", "json_to_ts", "jsonb_to_ts", "p
 const CASE_RULES: [&str; 9] =
     ["lower", "upper", "initcap", "casefold", "like", "ilike", "similar", "substring", "regexp_"];
 
-/// The `application_name` of automatic rebuilds. Their copies end with it, so that they drop only their own after a failure.
+/// The `application_name` of automatic rebuilds. The names of their copies end with it.
 pub const REBUILDER: &str = "distdb_rebuild";
-
-/// Whether it is the unfinished copy of an automatic rebuild. No user has made it, so it is no part of the schema that users see.
-pub fn is_rebuild_copy(index: &Index) -> bool {
-    !index.state.is_built() && index.name.contains(REBUILDER)
-}
 
 /// Why an index is outdated, if it is. `are_zones_recorded` says whether the cluster has the feature `bound_definitions`.
 pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorded: bool) -> Option<Outdated> {

@@ -10,7 +10,7 @@ use crate::{
     },
     catalog::{Acl, Address, Catalog, DependencyKind, Edge, Node, Object, Table, TypeDefinition},
     error::{Error, Result},
-    sql::{bind::outdated_indexes::is_rebuild_copy, deparse::Names},
+    sql::deparse::Names,
 };
 use std::collections::BTreeMap;
 
@@ -221,7 +221,8 @@ fn remove_from_table(table: &mut Table, node: Node) {
     match node {
         Node::Object(oid) if table.primary_key.as_ref().is_some_and(|key| key.oid == oid) => table.primary_key = None,
         Node::Object(oid) => {
-            remove_index(table, oid);
+            // No user sees the copy of an automatic rebuild, but it would refuse duplicates and keep its functions in use.
+            table.indexes.retain(|it| it.oid != oid && it.copy_of != Some(oid));
             table.checks.retain(|it| it.oid != oid);
             table.recorded.remove(oid);
             table.foreign_keys.retain(|it| it.oid != oid);
@@ -238,15 +239,6 @@ fn remove_from_table(table: &mut Table, node: Node) {
             (column.default, column.generated, column.identity, column.domain) = (None, None, None, None);
         }
     }
-}
-
-/// The copy of an automatic rebuild goes too. No user sees it, but it would refuse duplicates and keep its functions in use.
-fn remove_index(table: &mut Table, oid: u32) {
-    let Some(place) = table.indexes.iter().position(|it| it.oid == oid) else { return };
-    let old = table.indexes.remove(place);
-    table
-        .indexes
-        .retain(|it| !(is_rebuild_copy(it) && it.columns == old.columns && it.stored_sql().eq(old.stored_sql())));
 }
 
 fn remove_from_view(catalog: &mut Catalog, oid: u32, node: Node) {

@@ -10,7 +10,6 @@ use crate::{
         Column, Index, IndexColumn, Object, Relation, Sequence, StoredSql, Table, TableKind, Trigger, TypeDefinition,
         UserType, View,
     },
-    sql::bind::outdated_indexes::is_rebuild_copy,
 };
 use std::borrow::Cow;
 
@@ -56,7 +55,7 @@ pub fn indexes(table: &Table) -> impl Iterator<Item = (&str, Cow<'_, Index>)> {
         let index = Index { unique: true, constraint: true, primary: true, include: key.include.clone(), ..plain };
         (key.name.as_str(), Cow::Owned(index))
     });
-    let others = table.indexes.iter().filter(|index| !is_rebuild_copy(index));
+    let others = table.indexes.iter().filter(|index| index.copy_of.is_none());
     primary.chain(others.map(|index| (index.name.as_str(), Cow::Borrowed(index))))
 }
 

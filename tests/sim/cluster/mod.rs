@@ -42,6 +42,8 @@ mod handover_tests;
 #[cfg(test)]
 mod history_tests;
 #[cfg(test)]
+mod index_rebuild_tests;
+#[cfg(test)]
 mod job_tests;
 #[cfg(test)]
 mod key_value_tests;

@@ -160,12 +160,13 @@ fn translate_indexes(import: &mut Importer<'_>, table: &mut Table) -> Result<()>
             is_stale |= import.changed_routines.contains(routine);
         }
         index.completed = None;
+        index.copy_of = index.copy_of.map(|oid| import.oid(oid)).transpose()?;
         index.state = match index.state {
             IndexState::Valid | IndexState::Filling if is_stale => IndexState::Stale,
             IndexState::Building => IndexState::Invalid,
             state => state,
         };
-        if !matches!(index.state, IndexState::Valid | IndexState::Filling) {
+        if index.copy_of.is_none() && !matches!(index.state, IndexState::Valid | IndexState::Filling) {
             import.notes.push(format!("queries do not use index {} until REINDEX", quote(&index.name)));
         }
     }
