@@ -204,6 +204,16 @@ fn check_early_commits(node: &Node) {
     }
     query(socket, &format!("LISTEN early; {}", multi("m4")));
     assert_eq!(query(socket, "SELECT pg_listening_channels()"), "early");
+    query(socket, "CREATE TABLE tree (k INT PRIMARY KEY, parent INT REFERENCES tree DEFERRABLE)");
+    let orphan = "INSERT INTO tree VALUES (1, 2); DELETE FROM tree; SELECT 'deferred'";
+    // VACUUM, which PostgreSQL refuses here, commits nothing.
+    for work in [index, multi("m5").as_str(), "VACUUM tree"] {
+        let answer = query(socket, &format!("SET CONSTRAINTS ALL DEFERRED; {work}; {orphan}"));
+        assert!(answer.ends_with("deferred"), "{work}: {answer}");
+        assert!(query(socket, orphan).ends_with("23503"), "{work}");
+    }
+    assert!(query(socket, "INSERT INTO tree VALUES (1); VACUUM ANALYZE tree; SELECT 1 / 0").ends_with("22012"));
+    assert_eq!(query(socket, "SELECT count(*) FROM tree"), "0");
 }
 
 fn check_clock(node: &Node) {

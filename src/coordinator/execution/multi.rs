@@ -72,9 +72,9 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
     }
     // Listeners must not hear of the statements before these have run.
     let actions = std::mem::take(&mut connection.open_transaction().pending.actions);
-    connection.hold_settings();
+    let held = connection.hold_settings();
     let committed = connection.commit().await;
-    connection.resume_transaction();
+    connection.resume_transaction(held);
     connection.open_transaction().pending.actions = actions;
     committed.map(|()| true)
 }

@@ -146,11 +146,11 @@ pub(super) async fn attempt_change(
 
 /// DDL. Some commits by itself, which must not end the settings of the statements around it.
 async fn define(session: &mut Session, prepared: &Prepared, values: &[Value]) -> Result<Tag> {
-    if session.in_block {
-        session.connection.hold_settings();
-    }
+    let held = session.in_block.then(|| session.connection.hold_settings());
     let tag = run_define_with(&mut session.execution(), prepared.plan(), values).await;
-    session.connection.resume_transaction();
+    if let Some(held) = held {
+        session.connection.resume_transaction(held);
+    }
     tag.map(Tag::from)
 }
 

@@ -100,9 +100,10 @@ async fn run_other(
         Utility::Deallocate(None) => session.forget_statements(),
         Utility::Deallocate(Some(name)) => deallocate(session, name)?,
         Utility::Discard => boxed(discard(session)).await?,
+        // PostgreSQL also refuses it in an implicit block, because its VACUUM commits. This one leaves the transaction alone.
         Utility::Vacuum { .. } if session.connection.is_in_block() => {
             let message = "VACUUM cannot run inside a transaction block";
-            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message).with_hint("End the transaction first."));
         }
         Utility::Accepted(tag) if tag.starts_with("DROP") => session.connection.check_writable(tag)?,
         Utility::Accepted("DISCARD TEMP") => boxed(temporary::discard(&mut session.execution())).await?,
@@ -223,10 +224,7 @@ async fn roll_back_to(session: &mut Session, name: &str) -> Result<()> {
     let (position, portals) =
         session.connection.open_transaction().find_savepoint(name).ok_or_else(|| no_savepoint(name))?;
     session.portals.remove_since(portals);
-    session.connection.settings.roll_back_to(position + 1);
-    session.connection.open_transaction().rollback_to_savepoint(position).await?;
-    session.connection.release_advisory_since_savepoint().await;
-    Ok(())
+    session.connection.roll_back_to_savepoint(position).await
 }
 
 fn warn_outside_block(session: &mut Session, what: &str) {

@@ -204,3 +204,29 @@ fn a_stopped_statement_does_not_wait_for_the_release_of_advisory_locks() {
         assert_eq!(outcome(&mut session, "SELECT pg_advisory_xact_lock(1)").await, "SELECT 1");
     });
 }
+
+#[test]
+fn a_rollback_to_a_savepoint_without_a_majority_is_cancelled_and_keeps_nothing() {
+    for work in [
+        "SAVEPOINT s; INSERT INTO t SELECT generate_series(1, 20)",
+        "SAVEPOINT s; LOCK t",
+        "SELECT pg_advisory_xact_lock(1); SAVEPOINT s; SELECT pg_advisory_xact_lock(2)",
+    ] {
+        with_meter(THREE, move |meter| async move {
+            let Scenario { env, machines, .. } = &meter.scenario;
+            meter.setup(&["CREATE TABLE t (k INT PRIMARY KEY)"]).await;
+            let mut session = meter.session(0, 0);
+            ask(&mut session, &format!("BEGIN; SET LOCAL statement_timeout = 2500; {work}")).await.unwrap();
+            machines.all[1..].iter().for_each(|machine| machines.stop(machine, true));
+            env.sleep(Duration::from_secs(5)).await;
+            assert_eq!(cancelled(&meter, &mut session, "ROLLBACK TO s").await, "57014", "{work}");
+            let state = env.timeout(Duration::from_secs(4), outcome(&mut session, "ROLLBACK TO s")).await;
+            assert_eq!(state.as_deref(), Some("57014"), "{work}");
+            machines.all[1..].iter().for_each(|machine| machines.start(machine).unwrap());
+            env.sleep(Duration::from_secs(15)).await;
+            assert_eq!(outcome(&mut session, "COMMIT").await, "ROLLBACK", "{work}");
+            let after = "SELECT pg_advisory_xact_lock(2); INSERT INTO t VALUES (1); SELECT k FROM t";
+            assert_eq!(outcome(&mut meter.session(0, 0), after).await, "SELECT 1", "{work}");
+        });
+    }
+}

@@ -37,6 +37,9 @@ struct Mode {
     is_deferred: bool,
 }
 
+/// The SET CONSTRAINTS of a transaction, for the one that continues it after an early commit.
+pub struct ConstraintModes(Vec<Mode>);
+
 /// Where the pending events of a cause began before a statement changed that.
 struct Undo {
     statement: u32,
@@ -106,6 +109,17 @@ impl DeferredChecks {
     pub fn set_mode(&mut self, oid: Option<u32>, is_deferred: bool, statement: u32, budget: &Budget) -> Result<()> {
         self.modes.push(Mode { statement, oid, is_deferred });
         self.charge(budget)
+    }
+
+    /// A copy of the modes. They precede every statement of the transaction that inherits them, so no rollback there undoes them.
+    pub fn modes(&self) -> ConstraintModes {
+        ConstraintModes(self.modes.iter().map(|mode| Mode { statement: 0, ..*mode }).collect())
+    }
+
+    /// Takes over the modes of the transaction that this one continues.
+    pub fn inherit(&mut self, ConstraintModes(mut modes): ConstraintModes) {
+        modes.append(&mut self.modes);
+        self.modes = modes;
     }
 
     /// Marks the next pending events that are no longer deferred, or at the commit any, as run by `statement`, and returns them. The

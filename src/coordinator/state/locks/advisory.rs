@@ -15,6 +15,7 @@ use crate::{
     error::{Error, Result},
     kv::{self, AdvisoryKey, Kv, LockTarget},
 };
+use futures_lite::future;
 use std::{collections::BTreeMap, rc::Rc};
 
 /// The most locks of one session. Releasing one takes time in proportion to their number.
@@ -35,6 +36,8 @@ struct Owner {
     kv: kv::Transaction,
     /// The statement of a request that has not succeeded. It may still wait, or have been granted.
     unfinished: Option<u32>,
+    /// The statements whose release a cancel request has interrupted.
+    unreleased: Vec<u32>,
     lease: Rc<Lease>,
     _renewing: Task<()>,
 }
@@ -52,6 +55,11 @@ impl AdvisoryLocks {
     /// Whether the session holds any, or has asked for one in the open transaction.
     pub fn is_in_use(&self) -> bool {
         self.owner.is_some()
+    }
+
+    /// Whether a cancel request has interrupted the last release.
+    pub(crate) fn has_unreleased(&self) -> bool {
+        self.owner.as_ref().is_some_and(|owner| !owner.unreleased.is_empty())
     }
 
     /// Ties a transaction to the locks: deadlocks may run through both.
@@ -112,18 +120,33 @@ impl AdvisoryLocks {
     async fn release_unused(&mut self) {
         let Some(owner) = &mut self.owner else { return };
         let unused = self.held.extract_if(.., |_, held| held.by_session == 0 && held.by_transaction.is_none());
-        let statements: Vec<u32> = unused.map(|(_, held)| held.statement).chain(owner.unfinished.take()).collect();
+        owner.unreleased.extend(unused.map(|(_, held)| held.statement).chain(owner.unfinished.take()));
         self.note_holder();
         if let Some(owner) = self.owner.take_if(|_| self.held.is_empty()) {
             let Owner { kv, lease, .. } = *owner;
             return boxed(kv.rollback_until(lease.rollback_overdue())).await;
         }
-        let Some(owner) = &self.owner else { return };
-        for statement in statements {
-            if let Err(error) = boxed(owner.kv.release_statement(statement)).await {
-                tracing::warn!(%error, "an advisory lock may stay until its session has released all others");
-            }
+        if let Some(owner) = self.owner.as_mut().filter(|owner| !owner.unreleased.is_empty()) {
+            boxed(owner.release()).await;
         }
+    }
+}
+
+impl Owner {
+    /// Rolls back the statements of the locks that are no longer needed.
+    async fn release(&mut self) {
+        let Owner { kv, unreleased, lease, .. } = self;
+        let releasing = async {
+            while let Some(statement) = unreleased.last().copied() {
+                if let Err(error) = kv.release_statement(statement).await {
+                    tracing::warn!(%error, "an advisory lock may stay until its session has released all others");
+                }
+                unreleased.pop();
+            }
+        };
+        // The end of the transaction releases what is left, unless session-level locks keep the owner alive.
+        let outlasts = lease.holder.get() == Holder::Session;
+        future::or(releasing, if outlasts { boxed(future::pending()) } else { lease.rollback_overdue() }).await
     }
 }
 
@@ -192,7 +215,8 @@ impl Connection {
             let lease = Rc::new(Lease::new(kv.clone(), owner.id(), cancel.clone()));
             // In the class of heartbeats, so that queries do not delay it.
             let _renewing = kv.router().env().spawn(TaskClass::Replication, lease.clone().keep());
-            self.advisory.owner = Some(Box::new(Owner { kv: owner, unfinished: None, lease, _renewing }));
+            self.advisory.owner =
+                Some(Box::new(Owner { kv: owner, unfinished: None, unreleased: Vec::new(), lease, _renewing }));
         }
         let (Some(open), Some(owner)) = (&mut self.transaction, &mut self.advisory.owner) else {
             return Err(Error::internal("an advisory lock is taken outside of a transaction"));

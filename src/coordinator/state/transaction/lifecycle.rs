@@ -2,13 +2,21 @@
 
 use super::{SessionTransaction, notifications::Action, pending_work::PendingWork, replica_constraints::Tightened};
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::TableId},
+    base::{
+        boxed::boxed,
+        features::Feature,
+        ids::{TableId, TransactionId},
+    },
     catalog::{Object, Privileges, revocation::may_revoke},
-    coordinator::state::connection::Connection,
-    error::{Effect, Result},
+    coordinator::state::{connection::Connection, constraints::ConstraintModes},
+    error::{Effect, Error, Result},
     kv::Level,
     sql::{access::Need, plan::Statement},
 };
+
+/// What [`Connection::hold_settings`] has saved of the open transaction, if there was one.
+#[must_use = "pass it to `resume_transaction`"]
+pub struct HeldSettings(Option<(TransactionId, ConstraintModes)>);
 
 impl Connection {
     /// The open transaction; an implicit one is begun if there is none.
@@ -38,15 +46,18 @@ impl Connection {
     }
 
     /// Precedes work that may commit in the middle of the client's implicit transaction. The settings belong to that transaction: a
-    /// local role must last for its later statements, and a later error must undo a SET.
-    pub fn hold_settings(&mut self) {
+    /// local role and SET CONSTRAINTS must last for its later statements, and a later error must undo a SET.
+    pub fn hold_settings(&mut self) -> HeldSettings {
         self.holds_settings = true;
+        HeldSettings(self.transaction.as_ref().map(|open| (open.kv.id(), open.pending.constraints.modes())))
     }
 
     /// Follows such work, also after an error.
-    pub fn resume_transaction(&mut self) {
-        if std::mem::take(&mut self.holds_settings) {
-            self.open_transaction();
+    pub fn resume_transaction(&mut self, held: HeldSettings) {
+        self.holds_settings = false;
+        let open = self.open_transaction();
+        if let Some((_, modes)) = held.0.filter(|(before, _)| *before != open.kv.id()) {
+            open.pending.constraints.inherit(modes);
         }
     }
 
@@ -253,6 +264,20 @@ impl Connection {
             outcome = outcome.and(boxed(table.confirm(core.shard.kv())).await);
         }
         outcome
+    }
+
+    /// Undoes the writes, settings and locks since a savepoint, and ends the failed state. If the statement is cancelled while a tablet
+    /// does not answer, it fails, and the next rollback does the rest.
+    pub async fn roll_back_to_savepoint(&mut self, position: usize) -> Result<()> {
+        self.settings.roll_back_to(position + 1);
+        let Some(open) = &mut self.transaction else { return Err(Error::internal("there is no such savepoint")) };
+        let undone = open.rollback_to_savepoint(position, self.cancel.rollback_overdue(self.core.shard.router())).await;
+        self.release_advisory_since_savepoint().await;
+        if !undone? || self.advisory.has_unreleased() {
+            return Err(self.cancel.requested().await);
+        }
+        self.open_transaction().failed = false;
+        Ok(())
     }
 
     /// Rolls the open transaction back.

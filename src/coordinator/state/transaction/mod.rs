@@ -12,6 +12,7 @@ pub mod subtransaction;
 pub mod visibility;
 
 use crate::{
+    base::boxed::Boxed,
     error::Result,
     kv::{self, Kv},
 };
@@ -134,13 +135,11 @@ impl SessionTransaction {
         self.kv.release_savepoint(position);
     }
 
-    /// Also ends the failed state.
-    pub async fn rollback_to_savepoint(&mut self, position: usize) -> Result<()> {
+    /// See [`kv::Transaction::rollback_to_savepoint`].
+    async fn rollback_to_savepoint(&mut self, position: usize, interrupt: Boxed<'_, ()>) -> Result<bool> {
         self.savepoints.truncate(position + 1);
         let work = self.savepoints.last().map(|savepoint| savepoint.work).unwrap_or_default();
         self.pending.discard_from(work, self.undoable_from());
-        self.kv.rollback_to_savepoint(position).await?;
-        self.failed = false;
-        Ok(())
+        self.kv.rollback_to_savepoint(position, interrupt).await
     }
 }

@@ -23,9 +23,7 @@ impl Subtransaction {
 
     /// Undoes its writes, settings and locks.
     pub async fn roll_back(self, connection: &mut Connection) -> Result<()> {
-        connection.settings.roll_back_to(self.0 + 1);
-        let undone = connection.open_transaction().rollback_to_savepoint(self.0).await;
-        connection.release_advisory_since_savepoint().await;
+        let undone = connection.roll_back_to_savepoint(self.0).await;
         self.release(connection);
         undone?;
         // An enclosing statement goes on writing, which it must not do under a number that was rolled back.

@@ -272,11 +272,14 @@ impl Transaction {
         catalog_change::undo(self).await;
     }
 
+    /// Disables an interrupt after a change of the catalog. Undoing that commits its counters, which must not stop half-way.
+    fn unless_defining<'a>(&self, interrupt: Boxed<'a, ()>) -> Boxed<'a, ()> {
+        if self.catalog_change.is_none() && self.layout_holder.is_none() { interrupt } else { boxed(future::pending()) }
+    }
+
     async fn abort_until(&mut self, interrupt: Boxed<'_, ()>) {
-        // Undoing a change of the catalog commits its counters, which must not stop half-way.
-        let is_interruptible = self.catalog_change.is_none() && self.layout_holder.is_none();
-        let interrupt = if is_interruptible { interrupt } else { boxed(future::pending()) };
-        if until(boxed(self.abort()), interrupt).await.is_none() {
+        let mut interrupt = self.unless_defining(interrupt);
+        if until(boxed(self.abort()), &mut interrupt).await.is_none() {
             self.abort_in_background(None);
         }
     }
@@ -312,15 +315,24 @@ impl Transaction {
     }
 
     /// Discards the writes, locks and catalog changes since a savepoint, and the later savepoints. The savepoint itself stays.
-    pub async fn rollback_to_savepoint(&mut self, position: usize) -> Result<()> {
+    /// Returns false if `interrupt` resolves first. The caller must then roll back again before it goes on, as after an error.
+    pub async fn rollback_to_savepoint(&mut self, position: usize, interrupt: Boxed<'_, ()>) -> Result<bool> {
         let savepoint = self.savepoints.get(position).ok_or_else(|| Error::internal("there is no such savepoint"))?;
         let statements = savepoint.statement..=self.statement;
         self.savepoints.truncate(position + 1);
         self.table_locks.forget_uses(&statements);
         self.reads.note_rollback(*statements.start());
-        self.undo_statements(statements, false).await?;
-        catalog_change::undo_to_savepoint(self).await;
-        Ok(())
+        self.undo_until(statements, interrupt).await
+    }
+
+    /// Undoes the statements since the newest savepoint. Returns false if `interrupt` resolves first.
+    async fn undo_until(&mut self, statements: RangeInclusive<u32>, mut interrupt: Boxed<'_, ()>) -> Result<bool> {
+        let undone = until(boxed(self.undo_statements(statements, false)), &mut interrupt).await;
+        if undone.transpose()?.is_none() {
+            return Ok(false);
+        }
+        let mut interrupt = self.unless_defining(interrupt);
+        Ok(until(boxed(catalog_change::undo_to_savepoint(self)), &mut interrupt).await.is_some())
     }
 
     /// Undoes the statements after `mark` with their changes of the catalog, so that [`Transaction::refresh`] can let them run again.
@@ -346,13 +358,9 @@ impl Transaction {
     /// It waits for the tablets only until `interrupt` resolves.
     pub async fn release_after_failure(&mut self, interrupt: Boxed<'_, ()>) {
         let Some(savepoint) = self.savepoints.last() else { return self.abort_until(interrupt).await };
-        let undone = until(boxed(self.undo_statements(savepoint.statement..=self.statement, false)), interrupt).await;
-        match undone {
-            Some(Ok(())) => catalog_change::undo_to_savepoint(self).await,
-            Some(Err(error)) => {
-                tracing::warn!(%error, "writes of a failed statement stay until their transaction ends")
-            }
-            None => {}
+        let statements = savepoint.statement..=self.statement;
+        if let Err(error) = self.undo_until(statements, interrupt).await {
+            tracing::warn!(%error, "writes of a failed statement stay until their transaction ends");
         }
     }
 
@@ -495,7 +503,7 @@ fn route(catalog: &Catalog, key: &[u8]) -> Result<TabletId> {
 }
 
 /// The result of `work`, unless `interrupt` resolves first.
-async fn until<T>(work: Boxed<'_, T>, interrupt: Boxed<'_, ()>) -> Option<T> {
+async fn until<T>(work: Boxed<'_, T>, interrupt: &mut Boxed<'_, ()>) -> Option<T> {
     let interrupted = async {
         interrupt.await;
         None

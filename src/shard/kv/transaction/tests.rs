@@ -148,8 +148,8 @@ fn a_savepoint_keeps_what_came_before_it() {
         let savepoint = transaction.savepoint().unwrap();
         t.put(&mut transaction, &[1, 30], "after").await.unwrap();
         let later = transaction.savepoint().unwrap();
-        transaction.rollback_to_savepoint(savepoint).await.unwrap();
-        assert!(transaction.rollback_to_savepoint(later).await.is_err());
+        assert!(transaction.rollback_to_savepoint(savepoint, Box::pin(future::pending::<()>())).await.unwrap());
+        assert!(transaction.rollback_to_savepoint(later, Box::pin(future::pending::<()>())).await.is_err());
         t.store(&[30], "other").await;
         transaction.commit().await.unwrap();
         assert_eq!(t.committed(1).await.as_deref(), Some("before"));
