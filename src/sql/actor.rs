@@ -53,3 +53,11 @@ pub enum Need {
     /// The name of a system catalog that only superusers may read, after the owner of the view that reads it.
     Superuser(Option<RoleId>, &'static str),
 }
+
+impl Need {
+    /// Whether it is the UPDATE privilege, which a query needs to lock rows.
+    #[inline]
+    pub fn is_update(&self) -> bool {
+        matches!(self, Need::Table(_, needed) | Need::ThroughView(_, _, needed) if needed.contains(Privileges::UPDATE))
+    }
+}

@@ -43,8 +43,11 @@ pub fn prepare_with_own_rows(
     own: Option<OwnRows<'_>>,
 ) -> Result<Statement> {
     super::system::SYSTEM_CATALOG.install();
-    let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes, needs } =
-        bind::statement(parsed, bind, parameter_types)?;
+    let mut statement = bind::statement(parsed, bind, parameter_types)?;
+    if bind.state.is_for_fetch.get() {
+        parsed.with_stack(|| statement.defer_locking_subqueries())?;
+    }
+    let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes, needs } = statement;
     parsed.with_stack(|| {
         own.map_or(Ok(()), |own| own_rows::add_to(&mut bound, &mut subplans, own))?;
         let known = &WithCatalog::new(bind);
@@ -176,8 +179,10 @@ impl Whole<'_> {
         let body = match bound {
             Bound::Query(query) => {
                 let plan = optimize::logical(query.plan, known);
+                // Only a general query is retried or run again for the row locks of its subqueries.
+                let may_be_point = self.has_programs && !self.needs.iter().any(Need::is_update);
                 // A quorum read of a multi-leader row differs from a scan in more than speed.
-                match point_read(&plan, known)?.filter(|read| self.has_programs || read.table.is_multi()) {
+                match point_read(&plan, known)?.filter(|read| may_be_point || read.table.is_multi()) {
                     Some(read) => {
                         expected = Estimate::leaf(1.0, optimize::POINT_COST);
                         Body::PointRead(read)

@@ -142,7 +142,8 @@ async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec
     // With a transaction, a read of one row takes its snapshot too.
     session.connection.open_transaction();
     let locks_later = locks_on_fetch(&prepared.plan().last(), &session.connection);
-    if locks_rows(&prepared.plan().last()) && !locks_later {
+    let locks_now = locks_rows(&prepared.plan().last()) && !locks_later;
+    if locks_now {
         boxed(run::start(session, prepared.clone(), values.clone())).await?;
         let run = std::mem::replace(&mut session.run, Run::None);
         if !session.connection.cursor_rows.is_declaring() || !runs_again_on_fetch(&prepared.plan().last()) {
@@ -152,10 +153,13 @@ async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec
     } else {
         session.connection.start_statement();
     }
-    let statement = match locks_later {
+    let mut statement = match locks_later {
         true => boxed(hold_tables(&mut session.execution(), prepared.plan(), &values, Entry::INNER)).await?,
         false => admit(&mut session.execution(), prepared.plan(), &values, Entry::INNER).await?,
     };
+    if locks_now {
+        statement = boxed(statement.for_fetch(&session.connection, prepared.plan(), &values)).await?;
+    }
     let context = statement_context(&mut session.execution(), &statement, values).await?;
     match &statement.body {
         Body::Query(node) => {

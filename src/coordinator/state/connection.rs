@@ -360,8 +360,13 @@ impl Connection {
     /// The same if the session sees just that catalog: it has begun no schema change, and has no temporary objects.
     #[inline]
     pub fn shared_catalog_version(&self) -> Option<u64> {
-        let is_shared = self.catalog_change().is_none() && !self.temporary.has_catalog();
-        is_shared.then(|| self.core.shard.transactions().with_catalog(Catalog::version))
+        self.has_shared_catalog().then(|| self.core.shard.transactions().with_catalog(Catalog::version))
+    }
+
+    /// Whether it has a [`Connection::shared_catalog_version`].
+    #[inline]
+    pub fn has_shared_catalog(&self) -> bool {
+        self.catalog_change().is_none() && !self.temporary.has_catalog()
     }
 
     /// What everybody has made by now. The ids of what this transaction makes are issued only by its commit.

@@ -79,6 +79,8 @@ pub struct BindState {
     pub(super) has_barrier_view: Cell<bool>,
     /// What the plan may assume of the statement's parameters.
     pub given: RefCell<Given>,
+    /// The plan is for the second run of a locking cursor, in which a lock skips a row that the transaction has changed.
+    pub is_for_fetch: Cell<bool>,
     /// Levels of expressions around the one that is being bound.
     pub(super) expression_depth: Cell<usize>,
     /// See [`count_implied`](super::size::count_implied).

@@ -4,8 +4,10 @@
 //! where a filter locks each row that comes out. If a row has changed since the snapshot, the whole statement runs again.
 
 use super::{
-    Binder, Query,
+    Binder, BoundStatement, Query,
     clauses::{Factor, factor_clauses},
+    gate::add_gates,
+    lazy_subquery::subplan_of,
     lock_privileges::need_to_lock,
     policies::restrict_locks,
     scope::Namespace,
@@ -20,11 +22,14 @@ use crate::{
     catalog::{Privileges, Table},
     error::{Error, Result},
     sql::{
-        expr::{Comparison, Expr, functions::locks::row_lock},
+        expr::{
+            Comparison, Expr,
+            functions::locks::{locked_table, row_lock},
+        },
         names,
         parse::markers,
         plan::{
-            SortKey,
+            SortKey, SubplanRuns,
             coordinated::{Nesting, Operation},
             expressions::{column, columns, is_free_of_columns, is_volatile, move_columns},
             logical::Logical,
@@ -32,7 +37,7 @@ use crate::{
     },
 };
 use sqlparser::ast::{self, Spanned};
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 type Strength = (RowLockMode, LockWait);
 
@@ -112,6 +117,11 @@ impl Binder<'_> {
             {
                 Logical::Limit { input: Box::new(input.filtered(conditions)), limit, offset }
             }
+            // The first run has not locked the rows that OFFSET passes over, so this one must not wait for them.
+            Logical::Limit { input, limit, offset } if self.context.state.is_for_fetch.get() => {
+                let rest = if offset.is_some() { Logical::Limit { input, limit: None, offset } } else { *input };
+                Logical::Limit { input: Box::new(rest.filtered(conditions)), limit, offset: None }
+            }
             plan if needs_lock_order(&plan, &keys) => {
                 in_key_order(plan, fields.len()..fields.len() + keys.len()).filtered(conditions)
             }
@@ -190,6 +200,26 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
         refuse_multi(table)
+    }
+}
+
+impl BoundStatement {
+    /// Makes the subqueries that depend on row locks wait for the first FETCH, behind a gate (`gate.rs`).
+    pub fn defer_locking_subqueries(&mut self) -> Result<()> {
+        // A subplan refers only to earlier ones.
+        let mut locking: Vec<bool> = Vec::with_capacity(self.subplans.len());
+        for subplan in &mut self.subplans {
+            let mut locks = false;
+            subplan.plan.walk(&mut |part| {
+                locks |=
+                    locked_table(part).is_some() || subplan_of(part).is_some_and(|it| locking.get(it) == Some(&true));
+            });
+            if locks && subplan.runs == SubplanRuns::Once {
+                subplan.runs = SubplanRuns::WhenNeeded;
+            }
+            locking.push(locks);
+        }
+        add_gates(self.bound.plan_mut(), &mut self.subplans, &BTreeSet::new())
     }
 }
 

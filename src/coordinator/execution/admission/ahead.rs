@@ -1,15 +1,14 @@
 //! Admits statements that run ahead of their turn, or without a state of their own. They use the clock of an admitted statement or
 //! need none, and they wait for no plan: one that has no valid plan runs in its turn.
 
-use super::{Admitted, too_new};
+use super::{
+    Admitted,
+    conditions::{has_no_obstacle, is_ready, is_settled},
+};
 use crate::{
     catalog::Catalog,
-    coordinator::{
-        execution::plan::{CachedPlan, pinned},
-        state::connection::Connection,
-    },
+    coordinator::{execution::plan::CachedPlan, state::connection::Connection},
     kv::reads,
-    sql::plan::MultiUse,
 };
 use std::sync::Arc;
 
@@ -25,20 +24,18 @@ pub fn may_run_ahead(connection: &Connection) -> bool {
 /// The same for statements that read.
 #[inline]
 pub fn may_read_ahead(connection: &Connection) -> bool {
-    may_run_ahead(connection)
-        && connection.settings.consistency().max_staleness.is_none()
-        && reads::is_available(connection.core.shard.kv())
+    may_run_ahead(connection) && has_batch_reads(connection)
+}
+
+/// Whether leaders serve the session's reads, and take them in batches.
+#[inline]
+fn has_batch_reads(connection: &Connection) -> bool {
+    connection.settings.consistency().max_staleness.is_none() && reads::is_available(connection.core.shard.kv())
 }
 
 /// What [`admit`](super::admit) would give for a statement that shares the clock of the running one, if that takes no wait.
 pub fn admit_ahead(connection: &mut Connection, plan: &CachedPlan) -> Option<Admitted> {
-    let statement = plan.cached(connection).filter(|it| it.multi_use == MultiUse::None)?;
-    let is_outdated = connection.catalog_change().is_some_and(|change| change.check().is_err())
-        || pinned::outdated(connection).is_some()
-        || too_new(connection, &statement).is_some();
-    if is_outdated {
-        return None;
-    }
+    let statement = plan.cached(connection).filter(|it| has_no_obstacle(connection, it))?;
     connection.note_plan(&statement);
     Some(Admitted(statement))
 }
@@ -61,13 +58,12 @@ impl ReadPermit {
     #[inline]
     pub fn of(connection: &Connection) -> Option<ReadPermit> {
         let shard = &connection.core.shard;
-        let is_possible = connection.transaction.is_none()
-            && may_read_ahead(connection)
-            && connection.has_only_rows_pending()
-            && !connection.granted.is_pending()
-            && !connection.temporary.has_catalog()
+        let catalog = shard.catalog();
+        let is_admitted = connection.transaction.is_none()
+            && is_settled(connection, catalog.version())
             && !shard.control().has_missed_catalog();
-        is_possible.then(|| ReadPermit { catalog: shard.catalog() })
+        let has_nothing_to_end = || connection.has_only_rows_pending() && !connection.granted.is_pending();
+        (is_admitted && has_batch_reads(connection) && has_nothing_to_end()).then_some(ReadPermit { catalog })
     }
 
     /// The catalog of all its plans.
@@ -76,9 +72,10 @@ impl ReadPermit {
         &self.catalog
     }
 
-    /// Whether the newest plan is current, and the session may run it.
+    /// Whether the newest plan is current, and the session may run it. It must be a plain read by key, which is always ready.
     #[inline]
     pub fn admits(&self, connection: &Connection, plan: &CachedPlan) -> bool {
+        debug_assert!(is_ready(connection, &plan.last()));
         plan.is_valid_at(connection, self.catalog.version())
     }
 }

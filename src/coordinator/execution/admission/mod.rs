@@ -5,16 +5,18 @@
 
 pub mod ahead;
 pub mod clock;
+mod conditions;
 pub(super) mod followers;
 
 use super::{
     Execution, multi,
     nested::tables_in_use,
-    plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
+    plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing, check_types},
     read::may_skip_oracle,
 };
 use crate::{
     base::{boxed::boxed, sqlstate::SqlState, value::Value},
+    catalog::Catalog,
     coordinator::state::{connection::Connection, transaction::visibility::Made},
     error::{Error, Result},
     kv::closed::ClosedSnapshot,
@@ -24,6 +26,7 @@ use crate::{
     },
     txn::Broken,
 };
+use conditions::{Obstacles, is_ready, is_settled};
 use std::{ops::Deref, rc::Rc, sync::Arc};
 
 /// A plan that is current, that the session may run, and whose tables the transaction's snapshot shows.
@@ -36,6 +39,17 @@ impl Deref for Admitted {
     #[inline]
     fn deref(&self) -> &Arc<Statement> {
         &self.0
+    }
+}
+
+impl Admitted {
+    /// The same query, as planned for the [second run](super::host::locking::runs_again_on_fetch) of a cursor.
+    pub async fn for_fetch(&self, connection: &Connection, plan: &CachedPlan, values: &[Value]) -> Result<Admitted> {
+        let statement = plan.for_one_run(connection, Some(values)).await?;
+        // What was admitted holds only while no schema change has come between the two plans.
+        let is_same =
+            statement.dependencies == self.dependencies && check_types(&statement.fields, &self.fields).is_ok();
+        Ok(if is_same { Admitted(statement) } else { self.clone() })
     }
 }
 
@@ -221,16 +235,14 @@ async fn current_plan(
 #[inline]
 fn unchanged_plan(execution: &mut Execution<'_>, plan: &CachedPlan, clock: Clock) -> Option<Arc<Statement>> {
     let (connection, shard) = (&*execution.connection, &execution.connection.core.shard);
-    if shard.router().has_other_nodes() || shard.control().clock_may_lag() || !connection.has_shortcuts() {
+    if shard.router().has_other_nodes() || shard.control().clock_may_lag() {
         return None;
     }
-    let version =
-        connection.shared_catalog_version().filter(|version| execution.state.admission.made.is_of(*version))?;
-    if connection.transaction.as_ref().is_some_and(|open| open.kv.snapshot().is_some() && !open.made.is_of(version)) {
+    let version = shard.transactions().with_catalog(Catalog::version);
+    if !is_settled(connection, version) || !execution.state.admission.made.is_of(version) {
         return None;
     }
-    let statement =
-        plan.cached_at(connection, version).filter(|it| it.multi_use == MultiUse::None && !it.wants_values())?;
+    let statement = plan.cached_at(connection, version).filter(|it| is_ready(connection, it) && !it.wants_values())?;
     execution.state.admission.catalog = version;
     note_plan(execution, &statement);
     (!clock::needs_clock(execution, &statement, clock)).then_some(statement)
@@ -246,15 +258,12 @@ async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> Resul
             execution.state.admission.made = execution.connection.made_by_now();
         }
         let statement = plan.statement(execution.connection).await?;
-        if !matches!(statement.body, Body::Utility(_)) || !statement.needs.is_empty() {
-            // After a conflict the transaction's catalog stays behind, and may lack a REVOKE.
-            execution.connection.catalog_change().map_or(Ok(()), |change| change.check())?;
-        }
+        let Obstacles { uses_multi, too_new } = Obstacles::of(execution.connection, &statement)?;
         note_plan(execution, &statement);
-        if statement.multi_use != MultiUse::None && boxed(multi::admit(execution, &statement)).await? {
+        if uses_multi && boxed(multi::admit(execution, &statement)).await? {
             continue;
         }
-        let Some(name) = too_new(execution.connection, &statement) else { return Ok(statement) };
+        let Some(name) = too_new else { return Ok(statement) };
         let mark = execution.connection.mark();
         // Boxed: every statement would have to have room for it.
         if !boxed(execution.connection.refresh_snapshot(mark)).await? {
@@ -280,14 +289,4 @@ fn note_plan(execution: &mut Execution<'_>, statement: &Statement) {
 
 fn may_show_settings(body: &Body) -> bool {
     matches!(body, Body::Query(_) | Body::Utility(Utility::Show(_)))
-}
-
-/// The name of a relation of the statement that cannot be read at the transaction's snapshot.
-fn too_new(connection: &Connection, statement: &Statement) -> Option<String> {
-    let open = connection.transaction.as_ref().filter(|open| open.kv.snapshot().is_some())?;
-    // A schema change looks at the table as it is now.
-    if open.made.is_of(connection.committed_catalog_version()) || matches!(statement.body, Body::Define(_)) {
-        return None;
-    }
-    open.made.outdated_relation(&connection.made_by_now(), &connection.catalog(), statement)
 }

@@ -29,13 +29,17 @@ use crate::{
     sql::{
         expr::{
             Aggregate, Expr,
-            functions::locks::{Advisory, TransactionCall, locked_table, skips_locked},
+            function::{Volatility, volatility},
+            functions::{
+                locks::{Advisory, TransactionCall, locked_table, skips_locked},
+                subquery::needed_by,
+            },
         },
         modify::unique_positions,
         plan::{
             Body, Generator, Node, SortKey, Statement,
             coordinated::{Nesting, Operation},
-            expressions::{any, calls_volatile, of_aggregate, walk},
+            expressions::{any, of_aggregate, walk},
         },
     },
     txn::ReadView,
@@ -54,7 +58,11 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
     };
     Ok(match call {
         TransactionCall::LockRow { table, key, mode, wait } => {
-            execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
+            if execution.connection.settings.is_read_only()
+                && !execution.connection.cursor_rows.was_opened_writable(execution.state.depth)
+            {
+                execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
+            }
             before_nested_reads(execution).await?;
             if let Some(usage) = execution.connection.cursor_rows.skipping_at_lock(execution.state.depth)
                 && execution.connection.transaction.as_ref().is_some_and(|open| open.pending.cursors.contains(&usage))
@@ -162,7 +170,13 @@ pub fn runs_again_on_fetch(statement: &Statement) -> bool {
 
 /// Whether an operator, without its inputs, calls a volatile function other than a row lock, or draws a random sample.
 fn is_volatile_operator(node: &Node) -> bool {
-    let is_volatile = |expr: &Expr| calls_volatile(expr) && !any(expr, &|part| locked_table(part).is_some());
+    // The caller looks at the plans of subqueries itself.
+    let is_volatile_call = |part: &Expr| {
+        matches!(part, Expr::Call { function, .. } if volatility(*function) == Volatility::Volatile)
+            && locked_table(part).is_none()
+            && needed_by(part).is_none()
+    };
+    let is_volatile = |expr: &Expr| any(expr, &is_volatile_call);
     let in_order = |keys: &[SortKey]| keys.iter().any(|key| is_volatile(&key.expression));
     let in_groups =
         |groups: &[Expr], calls: &[Aggregate]| calls.iter().flat_map(of_aggregate).chain(groups).any(is_volatile);

@@ -33,7 +33,7 @@ use crate::{
         value::Value,
     },
     catalog::{
-        Privileges, Table,
+        Table,
         trigger::{Trigger, TriggerEvent},
     },
     coordinator::state::{
@@ -301,8 +301,9 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
             Body::Query(_) if locked.is_some() && runs_again_on_fetch(&statement) => {
                 locked.iter().for_each(|cursor| cursor.has_inner_locks.set(true));
                 let wanted = if locks_on_fetch(&statement, inner.connection) { 1 } else { ALL_ROWS };
+                let second = boxed(statement.for_fetch(inner.connection, plan, &values)).await?;
                 run_query(&mut inner, &statement, values.clone(), wanted).await?;
-                start(&mut inner, &statement, values).await?
+                start(&mut inner, &second, values).await?
             }
             // A schema change can make the first lock stale, and only here can the statement still run again.
             Body::Query(_) if wanted >= CURSOR_ROWS && locks_on_fetch(&statement, inner.connection) => {
@@ -338,11 +339,7 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
 
 /// Whether it is a query that locks rows, for which it needs the UPDATE privilege.
 pub fn locks_rows(statement: &Statement) -> bool {
-    let is_update = |need: &Need| match need {
-        Need::Table(_, privileges) | Need::ThroughView(_, _, privileges) => privileges.contains(Privileges::UPDATE),
-        _ => false,
-    };
-    matches!(statement.body, Body::Query(_)) && statement.needs.iter().any(is_update)
+    matches!(statement.body, Body::Query(_)) && statement.needs.iter().any(Need::is_update)
 }
 
 /// The state of a statement inside the running one.

@@ -37,8 +37,9 @@ pub fn add(state: &mut StatementState, table: TableId) {
 
 /// Records the tables of a cursor that has just begun, until the result is dropped. `WHERE CURRENT OF` may ask for rows of `followed`.
 pub fn note_cursor(connection: &mut Connection, query: &Statement, followed: Vec<TableId>) -> Rc<CursorUse> {
+    let may_lock = !connection.settings.is_read_only();
     let open = connection.open_transaction();
-    open.pending.cursors.open(tables_needing(query, ROW_PRIVILEGES).collect(), followed, open.kv.statement())
+    open.pending.cursors.open(tables_needing(query, ROW_PRIVILEGES).collect(), followed, open.kv.statement(), may_lock)
 }
 
 /// Whether `WHERE CURRENT OF` may ask for rows of a table.

@@ -184,7 +184,7 @@ impl CachedPlan {
             pinned::check_statement(connection, &statement)?;
         }
         if statement.multi_use != MultiUse::None && multi::scans_own_writes(connection, &statement) {
-            return boxed(self.with_own_rows(connection)).await;
+            return boxed(self.for_one_run(connection, None)).await;
         }
         Ok(statement)
     }
@@ -249,11 +249,22 @@ impl CachedPlan {
         bind_with_history(connection, &connection.catalog(), &self.style, prepare).await
     }
 
-    /// A plan for one run, which contains the transaction's writes to multi-leader tables.
-    async fn with_own_rows(&self, connection: &Connection) -> Result<Arc<Statement>> {
+    /// A plan for one run, which contains the transaction's writes to multi-leader tables. With the parameters of a cursor it is
+    /// the plan [for FETCH](sql::bind::BindState::is_for_fetch).
+    pub(super) async fn for_one_run(
+        &self,
+        connection: &Connection,
+        of_cursor: Option<&[Value]>,
+    ) -> Result<Arc<Statement>> {
         let (catalog, own) = (connection.catalog(), connection.replicas().own);
         let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
         let prepare = |bind: &sql::BindContext| {
+            if let Some(values) = of_cursor {
+                bind.state.is_for_fetch.set(true);
+                if self.last().wants_values() && values.len() == types.len() {
+                    bind.state.given.replace(Given { values: values.to_vec(), only_nulls: false });
+                }
+            }
             let (bind, buffer) = (sql::BindContext { fixes_clock: self.fixes_clock, ..*bind }, own.buffer());
             let buffer = buffer.as_deref();
             let rows = |table: &Table| Vec::from_iter(buffer.into_iter().flat_map(|buffer| buffer.rows(table)));

@@ -11,7 +11,7 @@ use crate::{
     sql::{
         execute::memory::{Budget, Held},
         expr::functions::locks::locked_table,
-        plan::{Body, Field, Node, expressions::walk},
+        plan::{Body, Field, Node, coordinated::Nesting, expressions::walk},
     },
 };
 use std::{
@@ -153,6 +153,8 @@ pub fn locked_tables(mut plan: &Node) -> (Vec<TableId>, bool) {
                 walk(predicate, &mut |part| tables.extend(locked_table(part)));
                 input
             }
+            // A gate only delays its inner plan, whose rows it passes on one by one.
+            Node::Nested { inner, nesting, .. } if matches!(&**nesting, Nesting::Lateral(it) if it.is_gate) => inner,
             _ => return (tables, has_limit),
         };
     }
@@ -245,8 +247,17 @@ impl CursorRows {
     /// The cursor whose query runs at this depth for a FETCH, if it must skip a changed row where it would lock it. Later the row would
     /// have counted toward a limit, or could not be told from the others.
     pub fn skipping_at_lock(&self, depth: u32) -> Option<Rc<CursorUse>> {
-        let row = self.recording.cursor.upgrade().filter(|_| self.recording.depth == depth)?;
+        let row = self.running_at(depth)?;
         row.usage.get().filter(|_| row.has_limit || row.has_inner_locks.get()).cloned()
+    }
+
+    /// Whether the query at this depth runs for a FETCH from a cursor that was opened while the transaction could write.
+    pub fn was_opened_writable(&self, depth: u32) -> bool {
+        self.running_at(depth).is_some_and(|row| row.usage.get().is_some_and(|usage| usage.may_lock))
+    }
+
+    fn running_at(&self, depth: u32) -> Option<Rc<CursorRow>> {
+        self.recording.cursor.upgrade().filter(|_| self.recording.depth == depth)
     }
 
     /// Whether the running query is that of a DECLARE, and not of another portal.

@@ -26,6 +26,8 @@ pub struct CursorUse {
     followed: Vec<TableId>,
     /// The last statement whose writes the cursor sees.
     pub statement: u32,
+    /// The transaction was not READ ONLY when the cursor was opened. As in PostgreSQL, a later change does not concern it.
+    pub may_lock: bool,
 }
 
 /// A user key, and the statement that took a row away from it.
@@ -46,12 +48,18 @@ pub struct OpenCursors {
 
 impl OpenCursors {
     /// Registers a cursor that sees the writes up to `statement`.
-    pub fn open(&mut self, tables: Vec<TableId>, followed: Vec<TableId>, statement: u32) -> Rc<CursorUse> {
+    pub fn open(
+        &mut self,
+        tables: Vec<TableId>,
+        followed: Vec<TableId>,
+        statement: u32,
+        may_lock: bool,
+    ) -> Rc<CursorUse> {
         self.uses.retain(|cursor| cursor.strong_count() > 0);
         if self.iter().all(|cursor| cursor.followed.is_empty()) {
             (self.moves, self.held) = (BTreeMap::new(), None);
         }
-        let cursor = Rc::new(CursorUse { tables, followed, statement });
+        let cursor = Rc::new(CursorUse { tables, followed, statement, may_lock });
         self.uses.push(Rc::downgrade(&cursor));
         cursor
     }
@@ -129,10 +137,10 @@ mod tests {
     #[test]
     fn a_cursor_whose_moves_do_not_fit_gets_an_error_and_a_later_one_works() {
         let (budget, mut cursors) = (Budget::new(16 * MOVE_BYTES), OpenCursors::default());
-        let early = cursors.open(Vec::new(), vec![TableId(1)], 0);
+        let early = cursors.open(Vec::new(), vec![TableId(1)], 0, true);
         (0..10).for_each(|key| cursors.note_move(1, &[key], None, &budget));
         assert_eq!(budget.used(), 0);
-        let late = cursors.open(Vec::new(), vec![TableId(1)], 1);
+        let late = cursors.open(Vec::new(), vec![TableId(1)], 1, true);
         cursors.note_move(2, &[20], Some(vec![21]), &budget);
         assert_eq!(cursors.present_key(&early, vec![0]).unwrap_err().state(), SqlState::OUT_OF_MEMORY);
         assert_eq!(cursors.present_key(&late, vec![20]).unwrap(), Some(vec![21]));
