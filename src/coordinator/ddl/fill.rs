@@ -32,7 +32,7 @@ use crate::{
         modify::Layout,
         plan::{
             Gather, Node, Scan, SortKey, Targets,
-            expressions::{column, is_volatile},
+            expressions::{RoutineCalls, column, is_volatile},
         },
     },
     storage::reserve::ReserveUse,
@@ -87,6 +87,24 @@ impl RowMaker {
         }
     }
 
+    /// The new values. A change of settings holds for the calls of its own row.
+    fn assigned(&self, old: &Batch) -> Result<Batch> {
+        let expressions = || self.assignments.iter().map(|(_, value)| value);
+        let evaluated = |old: &Batch| -> Result<Batch> {
+            let columns =
+                expressions().map(|value| expr::evaluate(value, old, &self.context)).collect::<Result<_>>()?;
+            Ok(Batch { rows: old.rows, columns })
+        };
+        if old.rows <= 1 || RoutineCalls::of(expressions()) != RoutineCalls::Volatile {
+            return evaluated(old);
+        }
+        let mut all = Batch::default();
+        for row in 0..old.rows {
+            all.append(&evaluated(&old.slice(row, 1))?);
+        }
+        Ok(all)
+    }
+
     /// The values by stored position, and behind them those that the indexes need.
     pub async fn rows(&self, execution: &mut Execution<'_>, scanned: &Batch) -> Result<Batch> {
         let column = |source: &std::result::Result<usize, DataType>| match *source {
@@ -100,8 +118,9 @@ impl RowMaker {
         let values = |value: &Expr, batch: &Batch| expr::evaluate(value, batch, &self.context);
         if !self.assignments.is_empty() {
             // The statement itself has asked for these, so they run as its role.
-            let assign = || self.assignments.iter().map(|(_, value)| values(value, &batch)).collect::<Result<Vec<_>>>();
-            let assigned = execution.evaluate(assign).await?;
+            // They share their settings with the session through the context that the statement has.
+            execution.state.context = Some(self.context.clone());
+            let assigned = execution.evaluate(|| self.assigned(&batch)).await?.columns;
             self.assignments.iter().zip(assigned).for_each(|((position, _), column)| batch.columns[*position] = column);
         }
         let restriction = Restriction::enter(execution.connection, self.owner);

@@ -6,6 +6,7 @@ use super::{
     composite::Argument,
     position::Start,
     scope::{Clause, Scope, nearest},
+    setting_changes::noted,
     share::Shared,
 };
 use crate::{
@@ -213,10 +214,11 @@ impl Binder<'_> {
                 );
                 names.truncate(bound.len());
                 match self.user_call(schema, name, &bound, &names, variadic, span)? {
-                    Some(call) => Ok(self.computed_once(call, scope)),
+                    Some(call) => noted(self, call, scope).map(|call| self.computed_once(call, scope)),
                     None if is_built_in(schema, name) => {
                         self.check_added_element(name, &mut bound, scope)?;
-                        self.built_in_call(name, bound, (&names, variadic), span)
+                        let call = self.built_in_call(name, bound, (&names, variadic), span)?;
+                        noted(self, call, scope)
                     }
                     None => {
                         let types: Vec<DataType> = bound.iter().map(|(argument, _)| data_type(argument)).collect();
@@ -337,7 +339,7 @@ impl Binder<'_> {
             _ => {}
         }
         self.volatile_calls += usize::from(resolved.volatility == Volatility::Volatile);
-        self.may_change_settings |= resolved.function.changes_settings();
+        self.setting_changes.are_possible |= resolved.function.changes_settings();
         let mut converted = Vec::with_capacity(arguments.len());
         for ((argument, tree), &to) in arguments.into_iter().zip(&resolved.arguments) {
             converted.push(self.argument(argument, to, tree)?);

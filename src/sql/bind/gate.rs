@@ -139,7 +139,7 @@ fn delays_later_inputs(plan: &Logical) -> bool {
     matches!(plan, Logical::Append { .. } | Logical::Nested { .. })
 }
 
-fn is_constant(expr: &Expr) -> bool {
+pub(super) fn is_constant(expr: &Expr) -> bool {
     is_free_of_columns(expr) && !is_volatile(expr)
 }
 

@@ -179,7 +179,7 @@ impl Binder<'_> {
     /// For an expression that is evaluated for the changed rows, outside any plan: defers its subqueries from number `first` on
     /// that must see what the statement has done to the settings by then.
     pub(super) fn follow_setting_changes(&mut self, expr: &mut Expr, first: usize) -> Result<()> {
-        let mut pending = Vec::from_iter(self.may_change_settings.then_some(expr));
+        let mut pending = Vec::from_iter(self.setting_changes.are_possible.then_some(expr));
         while let Some(part) = pending.pop() {
             let Expr::Subplan { number, data_type } = *part else {
                 pending.extend(part.children_mut());
@@ -198,7 +198,7 @@ impl Binder<'_> {
     }
 
     /// Whether an expression reads a column of its query or of one around it.
-    fn depends_on_row(&self, expr: &Expr) -> bool {
+    pub(super) fn depends_on_row(&self, expr: &Expr) -> bool {
         any(expr, &|part| match part {
             Expr::Subplan { number, .. } => self.subplans[*number].runs == SubplanRuns::Slot,
             _ => matches!(part, Expr::Column { .. } | Expr::Correlated { .. }),

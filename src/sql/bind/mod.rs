@@ -86,6 +86,7 @@ pub(crate) mod select_state;
 pub(crate) mod sequence;
 pub(crate) mod set_calls;
 mod set_operation;
+mod setting_changes;
 mod setting_order;
 mod share;
 mod size;
@@ -131,7 +132,7 @@ use crate::{
 };
 use dispatch::bind_tree;
 use sqlparser::tokenizer::Span;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 use subquery::Around;
 use with::With;
 
@@ -242,19 +243,27 @@ pub fn statement(
     }
     let folded = parsed.with_unicode_folding(|name| folding::is_stored_in_lower_case(context, name))?;
     let parsed = folded.as_ref().unwrap_or(parsed);
+    let forbids_early_calls = Cell::new(false);
     let bind = |row_identity| {
         let lookup = lookup::Lookup::of(&parsed.source.variables.resolution);
         let mut binder = Binder::with_lookup(context, &parsed.source, lookup);
         (binder.parameters, binder.row_identity) = (parameter_types.to_vec(), row_identity);
+        binder.setting_changes.forbids_early_calls = forbids_early_calls.get();
         let state = context.state;
         let bound = state.with_needs(|| state.nested(|| parsed.with_stack(|| bind_tree(&mut binder, parsed.tree()))));
         let found = std::mem::take(&mut binder.row_identity);
+        if binder.setting_changes.has_stale_call(context) {
+            forbids_early_calls.set(true);
+        }
         (bound.and_then(|(bound, needs)| binder.finish(bound, needs)), found)
     };
-    match parsed.source.names_row_identity() {
+    let bind_whole = || match parsed.source.names_row_identity() {
         true => row_identity::bind_either_way(context, bind),
         false => bind(Default::default()).0,
-    }
+    };
+    let bound = bind_whole()?;
+    // A change of settings may be written after the call that it affects.
+    if forbids_early_calls.get() { bind_whole() } else { Ok(bound) }
 }
 
 /// The state of binding the queries and expressions in one text of a statement.
@@ -284,8 +293,7 @@ pub(in crate::sql) struct Binder<'a> {
     relations: usize,
     /// Calls of volatile functions so far: what was bound while their number grew is volatile.
     volatile_calls: usize,
-    /// Whether one of them is `set_config` or a routine.
-    may_change_settings: bool,
+    setting_changes: setting_changes::SettingChanges,
     /// Whether a function that gives the size of a table or database is called.
     reads_sizes: bool,
 }
@@ -310,7 +318,7 @@ impl<'a> Binder<'a> {
             read: BTreeMap::new(),
             relations: 0,
             volatile_calls: 0,
-            may_change_settings: false,
+            setting_changes: setting_changes::SettingChanges::default(),
             reads_sizes: false,
         }
     }
@@ -322,8 +330,13 @@ impl<'a> Binder<'a> {
 
     fn finish(mut self, mut bound: Bound, needs: Vec<Need>) -> Result<BoundStatement> {
         with::expand(&self.with, bound.plan_mut(), &mut self.subplans)?;
-        let of_settings = match self.may_change_settings {
-            true => setting_order::order(bound.plan_mut(), &mut self.subplans, self.context.statistics)?,
+        let of_settings = match self.setting_changes.are_possible {
+            true => setting_order::order(
+                bound.plan_mut(),
+                &mut self.subplans,
+                self.setting_changes.with_queries,
+                self.context,
+            )?,
             false => Default::default(),
         };
         gate::add_gates(bound.plan_mut(), &mut self.subplans, &of_settings)?;

@@ -8,6 +8,7 @@ use super::{
     compare::unnested,
     scope::{Clause, Namespace, Scope, plain},
     set_calls::has_set_call,
+    setting_order::may_read_settings,
     size::check_output_width,
     window::numbered,
 };
@@ -24,7 +25,7 @@ use crate::{
         names,
         plan::{
             Field, SortKey,
-            expressions::{change, column, is_free_of_columns, is_volatile, needs_coordinator},
+            expressions::{RoutineCalls, change, column, is_free_of_columns, is_volatile, needs_coordinator},
             logical::Logical,
             window::WindowFunction,
         },
@@ -353,15 +354,18 @@ fn compared(left: Expr, operator: Comparison, right: Expr) -> Expr {
 
 /// The first `width` values of a projection, over its output. Subqueries and functions of the coordinator move there unless they
 /// are needed early, so that they run in the order of the sort, and only for the rows that a LIMIT leaves. So do the
-/// set-returning calls that are left.
+/// set-returning calls that are left, and the values that may read a setting which an earlier one changes.
 fn postponed(projected: &mut Vec<Expr>, width: usize, is_early: impl Fn(usize) -> bool) -> Vec<Expr> {
-    let mut shown = Vec::with_capacity(width);
+    let (mut shown, mut follows_change) = (Vec::with_capacity(width), false);
     for place in 0..width {
-        let data_type = projected[place].data_type();
-        if is_early(place) || !(needs_coordinator(&projected[place]) || has_set_call(&projected[place])) {
+        let (value, data_type) = (&projected[place], projected[place].data_type());
+        if is_early(place)
+            || !(needs_coordinator(value) || has_set_call(value) || follows_change && may_read_settings(value))
+        {
             shown.push(column(place, data_type));
             continue;
         }
+        follows_change |= RoutineCalls::of([value]) == RoutineCalls::Volatile;
         let mut late = std::mem::replace(&mut projected[place], Expr::Literal { value: Value::Null, data_type });
         change(&mut late, &mut |part| {
             if let Expr::Column { .. } = part {

@@ -26,7 +26,7 @@ use crate::{
             self, Expr,
             cast::is_assignable,
             function::{self, Function, Volatility},
-            functions::routines::{RUN_BLOCK, kernel_of},
+            functions::routines::{RUN_BLOCK, called_routine, kernel_of},
             registry::find_internal,
             resolve::{Failure, is_unknown},
         },
@@ -170,9 +170,11 @@ impl<'a> Binder<'a> {
             matches!(scope.clause, Clause::Where | Clause::JoinCondition) && !scope.namespace.tables.is_empty();
         // LIMIT is evaluated where no host serves it.
         let is_count = scope.clause == Clause::Limit && function.runs_on_coordinator() && !function.returns_set();
-        if !(is_stable && is_condition || is_count) || !arguments.iter().all(is_constant) {
+        let is_early = is_stable && is_condition && !self.setting_changes.forbids_early_calls;
+        if !(is_early || is_count) || !arguments.iter().all(is_constant) {
             return call;
         }
+        self.setting_changes.has_early_call |= is_early;
         let (data_type, plan) = (*data_type, Logical::one_row().projected(vec![call]));
         self.subplans.push(BoundSubplan {
             plan,
@@ -186,9 +188,7 @@ impl<'a> Binder<'a> {
     /// The name of a call's only column in FROM, if the function gives it one.
     pub(super) fn routine_column(&self, call: &Expr) -> Option<String> {
         let Expr::Call { function, arguments, .. } = call else { return None };
-        let Expr::Literal { value: Value::Oid(oid), .. } = arguments.first()? else { return None };
-        let routine =
-            self.context.catalog.routine(*oid).filter(|it| kernel_of(it).is_ok_and(|kernel| kernel == *function))?;
+        let routine = self.context.catalog.routine(called_routine(*function, arguments)?)?;
         routine.outputs().next().filter(|_| routine.outputs().count() == 1)?.name.clone()
     }
 
@@ -262,7 +262,7 @@ impl<'a> Binder<'a> {
             return Ok(collation.result(body));
         }
         self.volatile_calls += usize::from(is_volatile);
-        self.may_change_settings |= is_volatile;
+        self.setting_changes.are_possible |= is_volatile;
         let data_type = derived_type(data_type, &arguments).unwrap_or(data_type);
         arguments.insert(0, Expr::Literal { value: Value::Oid(routine.oid), data_type: DataType::of(TypeKind::Oid) });
         Ok(Expr::Call { function: kernel_of(routine)?, arguments, data_type })

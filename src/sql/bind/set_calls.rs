@@ -4,7 +4,7 @@
 use super::{
     scope::{Clause, Scope},
     select_state::{SelectState, is_output_clause},
-    setting_order::depends_on_settings,
+    setting_order::may_read_settings,
     size::check_depth,
 };
 use crate::{
@@ -110,13 +110,13 @@ impl SelectState {
 /// that is written behind them. There are none if calls are nested, since the results of several levels have no common number.
 fn computed_early(expressions: &[&mut Expr]) -> Vec<usize> {
     let is_nested = |part: &Expr| is_set_call(part) && part.children().into_iter().any(has_set_call);
-    let reader = expressions.iter().position(|expr| is_set_call(expr) && depends_on_settings(expr));
+    let reader = expressions.iter().position(|expr| is_set_call(expr) && may_read_settings(expr));
     let Some(reader) = reader.filter(|_| !expressions.iter().any(|expr| any(expr, &is_nested))) else {
         return Vec::new();
     };
     let takes_turn = |place: &usize| {
         let expr: &Expr = expressions[*place];
-        (depends_on_settings(expr) || any(expr, &|part| matches!(part, Expr::Subplan { .. })))
+        may_read_settings(expr)
             && !any(expr, &|part| is_set_call(part) || matches!(part, Expr::Correlated { .. }))
             // Later steps recognise a row constructor, and the output that a key of ORDER BY repeats, by their form.
             && !matches!(expr, Expr::Row(_))

@@ -3,34 +3,43 @@
 //! Applications choose a tenant that way, so neither the join order nor an early run of a subquery may decide what a row policy sees.
 //!
 //! - An item of FROM that changes settings for one row runs before the rest of its FROM clause, which waits behind a gate (`gate.rs`).
+//! - So does a set-returning routine with a known change (`setting_changes.rs`), and the first row of a data-modifying WITH query with one.
 //! - A subquery that depends on settings runs when it is first needed. An expression that follows a change asks for it, and a gate
 //!   runs it for any other.
 
 use super::{
-    gate::{gate, preconditions, take_preconditions},
+    BindContext,
+    gate::{gate, is_constant, preconditions, take_preconditions},
     lazy_subquery::subplan_of,
     rows::integer_literal,
+    setting_changes::shows_change,
     size::check_depth,
     subquery::new_slot,
     with::used_by,
 };
 use crate::{
-    base::fiber,
+    base::{
+        fiber,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     error::Result,
     sql::{
         expr::{
             Expr,
             evaluate::own_volatility,
             function::{Function, Volatility, candidates},
-            functions::{routines::calls_routine, subquery::when_needed},
+            functions::{
+                routines::{called_routine, calls_routine},
+                subquery::when_needed,
+            },
         },
         optimize,
         plan::{
-            JoinKind, SubplanKind, SubplanRuns,
+            Generator, JoinKind, SubplanKind, SubplanRuns,
             coordinated::{Nesting, Operation, SetFunction},
             expressions::{RoutineCalls, any, columns, walk},
             logical::{BoundSubplan, Logical},
-            statistics::Statistics,
         },
     },
 };
@@ -58,6 +67,11 @@ pub(super) fn depends_on_settings(expr: &Expr) -> bool {
     })
 }
 
+/// The same if any subquery counts as reading them.
+pub(super) fn may_read_settings(expr: &Expr) -> bool {
+    depends_on_settings(expr) || any(expr, &|part| subplan_of(part).is_some())
+}
+
 /// These stable functions are common in subqueries, and no setting changes their values.
 fn is_start_time(function: Function) -> bool {
     ["now", "statement_timestamp"].into_iter().flat_map(candidates).any(|it| it.function == function)
@@ -67,10 +81,12 @@ fn is_start_time(function: Function) -> bool {
 pub(super) fn order(
     root: Option<&mut Logical>,
     subplans: &mut Vec<BoundSubplan>,
-    statistics: &dyn Statistics,
+    with_queries: BTreeSet<usize>,
+    context: &BindContext<'_>,
 ) -> Result<BTreeSet<usize>> {
     let (count, of_programs) = (subplans.len(), named_by_row_programs(subplans));
-    let mut ordering = Ordering { subplans, statistics, access: Vec::new(), single: BTreeSet::new(), of_programs };
+    let mut ordering =
+        Ordering { subplans, context, with_queries, access: Vec::new(), single: BTreeSet::new(), of_programs };
     // A subplan refers only to earlier ones.
     for number in 0..count {
         let subplan = &mut ordering.subplans[number];
@@ -78,6 +94,8 @@ pub(super) fn order(
         let mut plan = std::mem::replace(&mut subplan.plan, Logical::one_row());
         if kind == SubplanKind::Rows && ordering.is_single(&plan) {
             ordering.single.insert(number);
+        } else if kind == SubplanKind::Rows && ordering.changing_query(&plan).is_some() {
+            ordering.with_queries.insert(number);
         }
         let access = ordering.rewrite(&mut plan)?;
         // The plan of a data-modifying WITH query shows neither its RETURNING nor its triggers.
@@ -98,9 +116,21 @@ fn named_by_row_programs(subplans: &[BoundSubplan]) -> BTreeSet<usize> {
     named.flatten().collect()
 }
 
+/// An item of FROM whose turn matters.
+struct Item<'p> {
+    plan: &'p mut Logical,
+    access: Access,
+    /// For an item of several rows: a plan that reads the first of them, and keeps it for the item.
+    start: Option<Logical>,
+    /// The conditions without columns of the joins around it. It does not run unless they hold.
+    guards: Vec<Expr>,
+}
+
 struct Ordering<'a> {
     subplans: &'a mut Vec<BoundSubplan>,
-    statistics: &'a dyn Statistics,
+    context: &'a BindContext<'a>,
+    /// The WITH queries that have a known change, and keep their rows for all readers.
+    with_queries: BTreeSet<usize>,
     /// By subplan, as far as they are rewritten.
     access: Vec<Access>,
     /// The materialized WITH queries that have at most one row.
@@ -113,7 +143,7 @@ impl Ordering<'_> {
     fn rewrite(&mut self, plan: &mut Logical) -> Result<Access> {
         let access = self.defer_subqueries(plan)?;
         if access == Access::Changes {
-            self.order_items(plan);
+            self.order_items(plan)?;
             check_depth(plan)?;
         }
         Ok(access)
@@ -154,6 +184,7 @@ impl Ordering<'_> {
         let computes_rows = match &*plan {
             Logical::Project { .. } | Logical::Values { .. } | Logical::Aggregate { .. } => true,
             Logical::Filter { input, .. } => matches!(**input, Logical::Aggregate { .. }),
+            Logical::Sequential { operation, .. } => matches!(**operation, Operation::SetFunctions(_)),
             _ => false,
         };
         let mut pending = if computes_rows && access == Access::Changes { plan.expressions_mut() } else { Vec::new() };
@@ -186,7 +217,7 @@ impl Ordering<'_> {
             Logical::Aggregate { groups, .. } => groups.is_empty() || has_single_inputs(),
             Logical::Limit { limit, .. } => limit.as_ref().is_some_and(is_one) || has_single_inputs(),
             Logical::Filter { input, .. } if matches!(input.below_policies(), Logical::Scan { .. }) => {
-                optimize::finds_one_row(plan, self.statistics)
+                optimize::finds_one_row(plan, self.context.statistics)
             }
             Logical::Sequential { operation, .. } => match &**operation {
                 Operation::SetFunctions(it) if it.calls.iter().any(|it| it.function != SetFunction::Single) => false,
@@ -218,16 +249,16 @@ impl Ordering<'_> {
     }
 
     /// Goes through all FROM clauses of a plan, each with its WHERE clause and the plain subqueries in it.
-    fn order_items(&mut self, plan: &mut Logical) {
+    fn order_items(&mut self, plan: &mut Logical) -> Result<()> {
         fiber::recurse(|| {
             let Some(levels) = levels_above_clause(plan) else {
-                return plan.inputs_mut().into_iter().for_each(|input| self.order_items(input));
+                return plan.inputs_mut().into_iter().try_for_each(|input| self.order_items(input));
             };
             let mut items = Vec::new();
-            self.find_items(below(plan, levels), &mut items);
-            let Some(last) = items.iter().rposition(|(_, access)| *access == Access::Changes) else { return };
+            self.find_items(below(plan, levels), &[], &mut items)?;
+            let Some(last) = items.iter().rposition(|item| item.access == Access::Changes) else { return Ok(()) };
             let mut slots = Vec::new();
-            let taken = Vec::from_iter(items.into_iter().take(last + 1).map(|(item, _)| self.take(item, &mut slots)));
+            let taken = Vec::from_iter(items.into_iter().take(last + 1).map(|item| self.take(item, &mut slots)));
             let conditions = Vec::from_iter((0..=levels).flat_map(|level| take_preconditions(below(plan, level))));
             let first = (!conditions.is_empty()).then(|| Logical::one_row().filtered(conditions));
             let in_turn = first.into_iter().chain(taken).reduce(|done, next| gate(done, Vec::new(), Vec::new(), next));
@@ -236,30 +267,84 @@ impl Ordering<'_> {
             let gated = gate(outer, slots, keys, std::mem::replace(plan, Logical::one_row()));
             let shown = columns(gated.types()).split_off(width);
             *plan = gated.projected(shown);
-        });
+            Ok(())
+        })
     }
 
-    /// Lists the items of one row whose turn matters, as they are written. It orders the clauses within all items on its way.
-    fn find_items<'p>(&mut self, plan: &'p mut Logical, items: &mut Vec<(&'p mut Logical, Access)>) {
-        let is_dependent = matches!(plan, Logical::Nested { .. });
-        for (place, input) in plan.inputs_mut().into_iter().enumerate() {
+    /// Lists the items whose turn matters, as they are written. It orders the clauses within all items on its way.
+    fn find_items<'p>(&mut self, plan: &'p mut Logical, around: &[Expr], items: &mut Vec<Item<'p>>) -> Result<()> {
+        let (is_dependent, own) = (matches!(plan, Logical::Nested { .. }), [0, 1].map(|side| join_guards(plan, side)));
+        for (place, (input, own)) in plan.inputs_mut().into_iter().zip(own).enumerate() {
+            let guards = [around, &own[..]].concat();
             if is_dependent && place > 0 {
-                self.order_items(input);
+                self.order_items(input)?;
             } else if !matches!(input, Logical::Join { .. }) && self.is_single(input) {
                 let access = self.of_item(input);
-                self.order_items(input);
-                items.extend((access != Access::None).then_some((input, access)));
+                self.order_items(input)?;
+                items.extend((access != Access::None).then_some(Item { plan: input, access, start: None, guards }));
+            } else if let Some(rows) = self.changing_rows(input)? {
+                items.push(Item { plan: input, access: Access::Changes, start: Some(rows), guards });
             } else if matches!(input, Logical::Project { .. }) || is_clause(input) && preconditions(input).is_empty() {
-                fiber::recurse(|| self.find_items(input, items));
+                fiber::recurse(|| self.find_items(input, &guards, items))?;
             } else {
-                self.order_items(input);
+                self.order_items(input)?;
             }
         }
+        Ok(())
     }
 
-    /// Replaces an item by a row of new slots. Returns the plan that computes their values, which has exactly one row.
-    fn take(&mut self, item: &mut Logical, slots: &mut Vec<usize>) -> Logical {
-        let mut plan = std::mem::replace(item, Logical::one_row());
+    /// The leaf of a plan that only shows the rows of a WITH query with a known change.
+    fn changing_query<'p>(&self, plan: &'p Logical) -> Option<&'p Logical> {
+        let (leaf, _) = plan.operators().find(|(it, _)| !shows_all_rows(it))?;
+        used_by(leaf).is_some_and(|number| self.with_queries.contains(&number)).then_some(leaf)
+    }
+
+    /// A second reader of an item that has a known change and several rows. A set-returning routine is materialized for that.
+    fn changing_rows(&mut self, mut item: &mut Logical) -> Result<Option<Logical>> {
+        while shows_all_rows(item) {
+            item = below(item, 1);
+        }
+        if self.is_changing_call(item) {
+            let rows = when_needed(self.subplans.len(), DataType::array_of(TypeKind::Record), true)?;
+            let (row, types) = (Expr::Row(columns(item.types())), item.types());
+            let call = std::mem::replace(item, Logical::Generate { generator: Generator::Rows(rows), types });
+            let (kind, runs) = (SubplanKind::Rows, SubplanRuns::WhenNeeded);
+            self.subplans.push(BoundSubplan { plan: call.projected(vec![row]), kind, runs, is_volatile: true });
+            return Ok(Some(item.copy()));
+        }
+        Ok(self.changing_query(item).map(Logical::copy))
+    }
+
+    /// Whether an operator calls a set-returning routine with a known change, and reads no row around it.
+    fn is_changing_call(&self, plan: &Logical) -> bool {
+        let Logical::Sequential { input, operation } = plan else { return false };
+        let Operation::SetFunctions(functions) = &**operation else { return false };
+        let reads_row = |part: &Expr| {
+            subplan_of(part).is_some_and(|it| matches!(self.subplans[it].runs, SubplanRuns::Slot | SubplanRuns::PerRow))
+        };
+        let routines = functions.calls.iter().filter_map(|call| match call.function {
+            SetFunction::Registered(function) => called_routine(function, &call.arguments),
+            SetFunction::Single => None,
+        });
+        matches!(**input, Logical::Values { .. })
+            && self.is_single(input)
+            && !plan.any_expression(&|expr| any(expr, &reads_row))
+            && shows_change(routines, self.context)
+    }
+
+    /// Replaces an item of one row by new slots. Returns the plan that takes the item's turn, which has exactly one row of their values.
+    fn take(&mut self, Item { plan: item, start, guards, .. }: Item<'_>, slots: &mut Vec<usize>) -> Logical {
+        let guarded = |plan| match guards.is_empty() {
+            true => plan,
+            false => gate(Logical::one_row().filtered(guards), Vec::new(), Vec::new(), plan),
+        };
+        if let Some(rows) = start {
+            let inputs = [guarded(rows), Logical::one_row()].map(|it| it.projected(vec![integer_literal(1)])).into();
+            let limit = Some(Expr::Literal { value: Value::Int8(1), data_type: DataType::of(TypeKind::Int8) });
+            return Logical::Limit { input: Box::new(Logical::Append { inputs }), limit, offset: None }
+                .projected(Vec::new());
+        }
+        let mut plan = guarded(std::mem::replace(item, Logical::one_row()));
         let has_row = plan.operators().all(|(operator, _)| match operator {
             Logical::Limit { limit, offset, .. } => limit.is_none() && offset.is_none(),
             _ => matches!(operator, Logical::Project { .. } | Logical::Values { .. } | Logical::Sequential { .. }),
@@ -279,6 +364,19 @@ impl Ordering<'_> {
         *item = Logical::one_row().filtered(Vec::from_iter(exists)).projected(values);
         plan
     }
+}
+
+/// A select list, or the fence around a volatile query.
+fn shows_all_rows(plan: &Logical) -> bool {
+    matches!(plan, Logical::Project { .. } | Logical::Limit { limit: None, offset: None, .. })
+}
+
+/// The conditions of a join without which it reads nothing of one side, as far as no change of settings affects them.
+fn join_guards(plan: &Logical, side: usize) -> Vec<Expr> {
+    let Logical::Join { kind, condition, .. } = plan else { return Vec::new() };
+    let is_guarded = matches!((kind, side), (JoinKind::Inner, _) | (JoinKind::Left, 1) | (JoinKind::Right, 0));
+    let guards = condition.iter().filter(|part| is_guarded && is_constant(part) && !may_read_settings(part));
+    preconditions(&Logical::one_row().filtered(guards.cloned().collect()))
 }
 
 /// How many operators lead from this one to a FROM clause, if all may go behind its gate. There they still run where the rows are.

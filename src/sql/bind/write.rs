@@ -138,11 +138,13 @@ impl Binder<'_> {
         if !self.modifying_with.allowed.contains(&std::ptr::from_ref(query)) {
             return refuse("WITH clause containing a data-modifying statement must be at the top level");
         }
+        let mark = self.setting_changes.mark();
         let Bound::Write(write) = self.modifying(query)? else {
             return Err(Error::internal(format!("the WITH query \"{name}\" is not planned for the pipeline")));
         };
         let BoundWrite { input, change, fields, with: _ } = *write;
         let number = self.slot(input);
+        self.setting_changes.note_with_query(number, mark, self.context);
         self.modifying_with.bound.extend(change.map(|change| (number, change)));
         let types = fields.iter().map(|field| field.data_type).collect();
         Ok(Some(Query { plan: rows_of_slot(number, types), fields }))
@@ -225,6 +227,7 @@ impl Binder<'_> {
         let upserts = on_conflict.as_ref().is_some_and(|clause| clause.update.is_some());
         let policies = restrict_change(self, target, (&source, &mut input), (upserts, returning.is_some()))?;
         let rules = Arc::new(self.rules_of(&target.table, target.has_instead_triggers())?);
+        self.setting_changes.note_triggers(&rules);
         let may_load = matches!(source, ChangeSource::Insert)
             && on_conflict.is_none()
             && policies.is_none()

@@ -39,7 +39,7 @@ pub(crate) mod reader;
 mod rewrite;
 mod roles;
 pub(crate) mod routine;
-mod scan;
+pub(crate) mod scan;
 mod script;
 pub(crate) mod sequence;
 mod session;

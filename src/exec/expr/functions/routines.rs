@@ -6,6 +6,7 @@ use crate::{
     catalog::routine::{Routine, RoutineVolatility},
     error::{Error, Result},
     sql::expr::{
+        Expr,
         function::Function,
         host::{self, HostCall, RoutineCall, SetHandle},
         kinds::INT4,
@@ -33,6 +34,17 @@ pub(crate) const ENTRIES: &[Entry] = &[
 pub fn calls_routine(function: Function) -> bool {
     let is_kernel = |name| matches!(name, CALL_IMMUTABLE | CALL_STABLE | CALL_VOLATILE | CALL_SET);
     function.entry().is_some_and(|entry| is_kernel(entry.signature.name))
+}
+
+/// The oid of the routine that a call names.
+pub fn called_routine(function: Function, arguments: &[Expr]) -> Option<u32> {
+    let Expr::Literal { value: Value::Oid(oid), .. } = arguments.first()? else { return None };
+    calls_routine(function).then_some(*oid)
+}
+
+/// The kernel for a routine that returns one value, and must be called in its turn for each row.
+pub fn volatile_kernel() -> Result<Function> {
+    find_internal(CALL_VOLATILE)
 }
 
 /// The kernel for a routine.

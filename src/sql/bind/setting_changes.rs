@@ -1,0 +1,159 @@
+//! Finds the calls by which a statement changes settings. `setting_order.rs` then puts its parts in order.
+//!
+//! Any volatile routine may change a setting, and the cheap rules assume that it does. The rules that cost a plan an index or a copy
+//! of rows apply only to a *known* change: `set_config`, or a routine whose text shows one.
+
+use super::{
+    BindContext, Binder,
+    lookup::Mode,
+    scope::{Clause, Scope},
+};
+use crate::{
+    base::ids::SchemaId,
+    catalog::{routine::Routine, trigger::TriggerTiming},
+    error::Result,
+    sql::{
+        expr::{
+            Expr,
+            function::{self, Volatility},
+            functions::routines::{called_routine, volatile_kernel},
+        },
+        parse::scan::{Kind, Lexeme, Scanner},
+        plan::write::TableRules,
+    },
+};
+use std::collections::BTreeSet;
+
+/// What a statement's binder has found so far.
+#[derive(Default)]
+pub(super) struct SettingChanges {
+    /// The statement calls `set_config` or a volatile routine, or has a known change.
+    pub are_possible: bool,
+    /// Whether a stable call was turned into a subquery that runs once.
+    pub has_early_call: bool,
+    /// Set for the second binding of a statement in which such a call would miss a change.
+    pub forbids_early_calls: bool,
+    /// The subplans of the data-modifying WITH queries that have a known change.
+    pub with_queries: BTreeSet<usize>,
+    /// Their bodies are read only when a rule asks.
+    calls: Vec<VolatileCall>,
+}
+
+struct VolatileCall {
+    /// `None` for a built-in function that changes a setting.
+    routine: Option<u32>,
+    is_per_row: bool,
+}
+
+impl SettingChanges {
+    /// A position among the calls, for [`SettingChanges::note_with_query`].
+    pub fn mark(&self) -> usize {
+        self.calls.len()
+    }
+
+    /// Notes a data-modifying WITH query that was bound since `mark`.
+    pub fn note_with_query(&mut self, number: usize, mark: usize, context: &BindContext<'_>) {
+        if has_known_change(self.calls[mark..].iter(), context) {
+            self.are_possible = true;
+            self.with_queries.insert(number);
+        }
+    }
+
+    /// Notes the triggers that run while the statement still reads and checks rows.
+    pub fn note_triggers(&mut self, rules: &TableRules) {
+        let early = rules.triggers.iter().filter(|(it, _)| it.timing != TriggerTiming::After);
+        self.calls
+            .extend(early.map(|(it, _)| VolatileCall { routine: Some(it.function), is_per_row: it.for_each_row }));
+    }
+
+    /// Whether a call that is computed once may have another value for each row.
+    pub fn has_stale_call(&self, context: &BindContext<'_>) -> bool {
+        self.has_early_call && has_known_change(self.calls.iter().filter(|call| call.is_per_row), context)
+    }
+}
+
+/// Notes a call that was just bound. A stable routine with a known change becomes a volatile call where its turn is defined. In
+/// conditions and stored definitions it stays stable, because such functions commonly cache a value that an index then needs.
+pub(super) fn noted(binder: &mut Binder<'_>, mut call: Expr, scope: Scope<'_>) -> Result<Expr> {
+    let Expr::Call { function, arguments, .. } = &mut call else { return Ok(call) };
+    let routine = called_routine(*function, arguments);
+    if routine.is_none() && !function.changes_settings() {
+        return Ok(call);
+    }
+    let is_listed =
+        scope.clause.may_be_grouped() || matches!(scope.clause, Clause::Values | Clause::Update | Clause::Returning);
+    let has_turn = scope.clause == Clause::FromFunction || is_listed && matches!(binder.lookup.mode, Mode::Searching);
+    let is_stable = function::volatility(*function) == Volatility::Stable;
+    // All set-returning routines share a volatile kernel, whatever they declare.
+    let is_unnoticed = is_stable || function.returns_set() && !binder.setting_changes.are_possible;
+    if has_turn && is_unnoticed && shows_change(routine, binder.context) {
+        binder.volatile_calls += 1;
+        binder.setting_changes.are_possible = true;
+        if is_stable {
+            *function = volatile_kernel()?;
+        }
+    }
+    if function::volatility(*function) == Volatility::Volatile {
+        let is_per_row = scope.clause == Clause::Values || binder.depends_on_row(&call);
+        binder.setting_changes.calls.push(VolatileCall { routine, is_per_row });
+    }
+    Ok(call)
+}
+
+fn has_known_change<'c>(calls: impl Iterator<Item = &'c VolatileCall>, context: &BindContext<'_>) -> bool {
+    calls.map(|call| call.routine).collect::<Option<Vec<u32>>>().is_none_or(|routines| shows_change(routines, context))
+}
+
+/// Whether the text of some routines, or of those that they name, has `set_config`, SET or RESET.
+pub(super) fn shows_change(routines: impl IntoIterator<Item = u32>, context: &BindContext<'_>) -> bool {
+    let (mut pending, mut seen) = (Vec::from_iter(routines), BTreeSet::new());
+    while let Some(oid) = pending.pop() {
+        let Some(routine) = context.catalog.routine(oid).filter(|_| seen.insert(oid)) else { continue };
+        let mut scanner = Scanner::new(&routine.body, 0..routine.body.len());
+        // The latest first.
+        let mut before = [";"; 3];
+        while let Ok(Some(lexeme)) = scanner.next() {
+            if is_change(lexeme, before[0]) {
+                return true;
+            } else if lexeme.text == "(" {
+                let name = identifier(before[0]);
+                for schema in schemas_of_call(routine, (before[1] == ".").then_some(before[2]), context) {
+                    pending.extend(context.catalog.routines_named(schema, &name).map(|it| it.oid));
+                }
+            }
+            before = [lexeme.text, before[0], before[1]];
+        }
+    }
+    false
+}
+
+fn is_change(lexeme: Lexeme<'_>, previous: &str) -> bool {
+    let is_one_of = |word: &str, list: &[&str]| list.iter().any(|it| word.eq_ignore_ascii_case(it));
+    let (text, starts_statement) = match lexeme.kind {
+        Kind::Word | Kind::QuotedName => (lexeme.text, is_one_of(previous, &[";", "begin", "then", "else", "loop"])),
+        // EXECUTE may run it.
+        Kind::String(_) => (lexeme.text.trim_start_matches(['e', 'E']), true),
+        Kind::DollarString(delimiter) => (&lexeme.text[delimiter..], true),
+        _ => return false,
+    };
+    let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_').filter(|word| !word.is_empty());
+    words.enumerate().any(|(place, word)| {
+        is_one_of(word, &["set_config"]) || place == 0 && starts_statement && is_one_of(word, &["set", "reset"])
+    })
+}
+
+fn identifier(text: &str) -> String {
+    let quoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    quoted.map_or_else(|| text.to_ascii_lowercase(), |name| name.replace("\"\"", "\""))
+}
+
+/// Where a call in the body of a routine may find its function.
+fn schemas_of_call(routine: &Routine, qualifier: Option<&str>, context: &BindContext<'_>) -> Vec<SchemaId> {
+    let find = |name: &str| context.catalog.resolve_schema(context.database, name).map(|schema| schema.id);
+    let own_path = routine.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("search_path"));
+    match (qualifier, own_path) {
+        (Some(name), _) => Vec::from_iter(find(&identifier(name))),
+        (None, Some((_, path))) => path.split(',').filter_map(|name| find(&identifier(name.trim()))).collect(),
+        (None, None) => context.search_path.iter().filter_map(|name| find(name)).collect(),
+    }
+}
