@@ -244,3 +244,12 @@ fn many_outer_rows_run_a_subquery_in_batches() {
     assert_eq!(is_batched(&format!("SELECT * FROM t, LATERAL ({failing}) l WHERE a > 460")), Some(false));
     assert_eq!(is_batched("SELECT (SELECT random() FROM u WHERE x = a LIMIT 1) FROM t"), None);
 }
+
+#[test]
+fn an_item_that_runs_first_keeps_its_index() {
+    let folder = Folder::new();
+    let node = start(&folder);
+    let query = "EXPLAIN SELECT * FROM (SELECT set_config('my.c', c, true) FROM t WHERE a = 1) s, u";
+    let plan = Vec::from_iter(node.connect().query(query, &[]).unwrap().iter().map(|row| row.get::<_, String>(0)));
+    assert!(plan.iter().any(|line| line.contains("Index Cond: (a = 1)")), "{plan:#?}");
+}

@@ -94,6 +94,7 @@ fn sink(plan: &mut Plan, mut predicates: Vec<Expr>, budget: &mut Budget) -> Vec<
         }),
         Operator::Lateral(lateral) if lateral.is_gate => {
             let (inner, above) = reading_only(predicates, |_| true);
+            push(&mut plan.inputs[0], Vec::new(), budget);
             push(&mut plan.inputs[1], inner, budget);
             return above;
         }
