@@ -3,7 +3,10 @@
 //! Every table that a text names is read through [`visible_rows`], and every target is changed through [`restrict_change`]. Both
 //! put the conditions for existing rows below a [`Logical::Barrier`]. Foreign keys and index builds bind no text, and see all rows.
 
-use super::{Binder, multi_policies::require_decided_by_key, policy_sql::bind_condition, target::Target};
+use super::{
+    Binder, multi_policies::require_decided_by_key, policy_sql::bind_condition, setting_changes::repeated,
+    target::Target,
+};
 use crate::{
     base::{
         ids::{RoleId, TableId},
@@ -266,7 +269,8 @@ impl Secured {
         (row, clause): (&str, &str),
     ) -> Result<RowProgram> {
         let positions = Vec::from_iter(self.table.readable_columns().map(|(position, _)| position));
-        let branches = self.conditions(binder, tests)?.into_iter().map(|(name, mut condition)| {
+        let conditions = repeated(binder, |binder| self.conditions(binder, tests))?;
+        let branches = conditions.into_iter().map(|(name, mut condition)| {
             move_columns(&mut condition, &|place| positions[place]);
             let name = name.map(|name| format!(" \"{name}\"")).unwrap_or_default();
             let message =

@@ -36,13 +36,20 @@ pub(super) fn subquery_columns(query: &Query) -> &[Field] {
 impl Binder<'_> {
     /// Binds a query; literals without a type become text.
     pub(super) fn query(&mut self, query: &ast::Query) -> Result<Query> {
-        let bound = self.any_query(query, Untyped::Text)?;
+        let bound = self.counted_query(query, Untyped::Text)?;
         self.settle_query(bound)
     }
 
     /// Binds a query; literals without a type stay so in the output, for INSERT and UNION to decide.
     pub(super) fn open_query(&mut self, query: &ast::Query) -> Result<Query> {
-        self.any_query(query, Untyped::Open)
+        self.counted_query(query, Untyped::Open)
+    }
+
+    fn counted_query(&mut self, query: &ast::Query, untyped: Untyped) -> Result<Query> {
+        self.setting_changes.query_depth += 1;
+        let bound = self.any_query(query, untyped);
+        self.setting_changes.query_depth -= 1;
+        bound
     }
 
     fn any_query(&mut self, query: &ast::Query, untyped: Untyped) -> Result<Query> {

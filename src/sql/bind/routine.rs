@@ -170,11 +170,15 @@ impl<'a> Binder<'a> {
             matches!(scope.clause, Clause::Where | Clause::JoinCondition) && !scope.namespace.tables.is_empty();
         // LIMIT is evaluated where no host serves it.
         let is_count = scope.clause == Clause::Limit && function.runs_on_coordinator() && !function.returns_set();
-        let is_early = is_stable && is_condition && !self.setting_changes.forbids_early_calls;
-        if !(is_early || is_count) || !arguments.iter().all(is_constant) {
+        if !(is_stable && is_condition || is_count) || !arguments.iter().all(is_constant) {
             return call;
         }
-        self.setting_changes.has_early_call |= is_early;
+        if is_condition
+            && function::volatility(*function) == Volatility::Stable
+            && !self.setting_changes.admit_early_call()
+        {
+            return call;
+        }
         let (data_type, plan) = (*data_type, Logical::one_row().projected(vec![call]));
         self.subplans.push(BoundSubplan {
             plan,

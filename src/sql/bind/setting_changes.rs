@@ -10,7 +10,10 @@ use super::{
 };
 use crate::{
     base::ids::SchemaId,
-    catalog::{routine::Routine, trigger::TriggerTiming},
+    catalog::{
+        routine::Routine,
+        trigger::{TriggerFiring, TriggerTiming},
+    },
     error::Result,
     sql::{
         expr::{
@@ -19,7 +22,7 @@ use crate::{
             functions::routines::{called_routine, volatile_kernel},
         },
         parse::scan::{Kind, Lexeme, Scanner},
-        plan::write::TableRules,
+        plan::write::Change,
     },
 };
 use std::collections::BTreeSet;
@@ -29,8 +32,12 @@ use std::collections::BTreeSet;
 pub(super) struct SettingChanges {
     /// The statement calls `set_config` or a volatile routine, or has a known change.
     pub are_possible: bool,
-    /// Whether a stable call was turned into a subquery that runs once.
-    pub has_early_call: bool,
+    /// The queries around the part that is being bound.
+    pub query_depth: usize,
+    /// That part may run again for each row.
+    is_repeated: bool,
+    /// Whether a stable call in such a part was turned into a subquery that runs once.
+    has_early_call: bool,
     /// Set for the second binding of a statement in which such a call would miss a change.
     pub forbids_early_calls: bool,
     /// The subplans of the data-modifying WITH queries that have a known change.
@@ -60,16 +67,34 @@ impl SettingChanges {
     }
 
     /// Notes the triggers that run while the statement still reads and checks rows.
-    pub fn note_triggers(&mut self, rules: &TableRules) {
-        let early = rules.triggers.iter().filter(|(it, _)| it.timing != TriggerTiming::After);
+    pub fn note_triggers(&mut self, change: &Change) {
+        let early = change.rules.triggers.iter().filter(|(it, _)| {
+            it.timing != TriggerTiming::After
+                && it.firing != TriggerFiring::Disabled
+                && change.events().iter().any(|(event, _)| it.events.contains(event))
+        });
         self.calls
             .extend(early.map(|(it, _)| VolatileCall { routine: Some(it.function), is_per_row: it.for_each_row }));
+    }
+
+    /// Whether a stable call of the part that is being bound may be computed once. Notes that it is.
+    pub fn admit_early_call(&mut self) -> bool {
+        self.has_early_call |= self.is_repeated;
+        !(self.is_repeated && self.forbids_early_calls)
     }
 
     /// Whether a call that is computed once may have another value for each row.
     pub fn has_stale_call(&self, context: &BindContext<'_>) -> bool {
         self.has_early_call && has_known_change(self.calls.iter().filter(|call| call.is_per_row), context)
     }
+}
+
+/// Binds a part that may run again for each row: a subquery, a LATERAL item or the check of a new row.
+pub(super) fn repeated<'a, T>(binder: &mut Binder<'a>, bind: impl FnOnce(&mut Binder<'a>) -> T) -> T {
+    let outer = std::mem::replace(&mut binder.setting_changes.is_repeated, true);
+    let bound = bind(binder);
+    binder.setting_changes.is_repeated = outer;
+    bound
 }
 
 /// Notes a call that was just bound. A stable routine with a known change becomes a volatile call where its turn is defined. In
@@ -82,7 +107,10 @@ pub(super) fn noted(binder: &mut Binder<'_>, mut call: Expr, scope: Scope<'_>) -
     }
     let is_listed =
         scope.clause.may_be_grouped() || matches!(scope.clause, Clause::Values | Clause::Update | Clause::Returning);
-    let has_turn = scope.clause == Clause::FromFunction || is_listed && matches!(binder.lookup.mode, Mode::Searching);
+    // The optimizer must stay free to drop the unread outputs of a subquery, and to filter its rows first.
+    let is_fixed = binder.setting_changes.query_depth <= 1 || scope.namespace.tables.is_empty();
+    let has_turn =
+        scope.clause == Clause::FromFunction || is_listed && is_fixed && matches!(binder.lookup.mode, Mode::Searching);
     let is_stable = function::volatility(*function) == Volatility::Stable;
     // All set-returning routines share a volatile kernel, whatever they declare.
     let is_unnoticed = is_stable || function.returns_set() && !binder.setting_changes.are_possible;
@@ -113,7 +141,7 @@ pub(super) fn shows_change(routines: impl IntoIterator<Item = u32>, context: &Bi
         // The latest first.
         let mut before = [";"; 3];
         while let Ok(Some(lexeme)) = scanner.next() {
-            if is_change(lexeme, before[0]) {
+            if is_change(lexeme, before) {
                 return true;
             } else if lexeme.text == "(" {
                 let name = identifier(before[0]);
@@ -127,13 +155,14 @@ pub(super) fn shows_change(routines: impl IntoIterator<Item = u32>, context: &Bi
     false
 }
 
-fn is_change(lexeme: Lexeme<'_>, previous: &str) -> bool {
+fn is_change(lexeme: Lexeme<'_>, before: [&str; 3]) -> bool {
     let is_one_of = |word: &str, list: &[&str]| list.iter().any(|it| word.eq_ignore_ascii_case(it));
+    // As in EXECUTE 'SET …' and EXECUTE format('SET …').
+    let is_executed = || before.iter().take(if before[0] == "(" { 3 } else { 1 }).any(|it| is_one_of(it, &["execute"]));
     let (text, starts_statement) = match lexeme.kind {
-        Kind::Word | Kind::QuotedName => (lexeme.text, is_one_of(previous, &[";", "begin", "then", "else", "loop"])),
-        // EXECUTE may run it.
-        Kind::String(_) => (lexeme.text.trim_start_matches(['e', 'E']), true),
-        Kind::DollarString(delimiter) => (&lexeme.text[delimiter..], true),
+        Kind::Word | Kind::QuotedName => (lexeme.text, is_one_of(before[0], &[";", "begin", "then", "else", "loop"])),
+        Kind::String(_) => (lexeme.text.trim_start_matches(['e', 'E']), is_executed()),
+        Kind::DollarString(delimiter) => (&lexeme.text[delimiter..], is_executed()),
         _ => return false,
     };
     let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_').filter(|word| !word.is_empty());

@@ -13,6 +13,7 @@ use super::{
     query::subquery_columns,
     row_identity_texts::{checked_query, checked_sides},
     scope::{Clause, Namespace, Scope},
+    setting_changes::repeated,
 };
 use crate::{
     base::{
@@ -273,7 +274,7 @@ impl Binder<'_> {
             captured: Vec::new(),
             is_named: false,
         });
-        let bound = bind(self);
+        let bound = repeated(self, bind);
         let around = self.around.pop().ok_or_else(|| Error::internal("a subquery without a query around it"))?;
         self.aggregates = around.aggregates;
         self.read = read;
@@ -355,7 +356,7 @@ impl Binder<'_> {
             }
         };
         swap(self);
-        let bound = bind(self);
+        let bound = repeated(self, bind);
         swap(self);
         bound
     }

@@ -227,7 +227,6 @@ impl Binder<'_> {
         let upserts = on_conflict.as_ref().is_some_and(|clause| clause.update.is_some());
         let policies = restrict_change(self, target, (&source, &mut input), (upserts, returning.is_some()))?;
         let rules = Arc::new(self.rules_of(&target.table, target.has_instead_triggers())?);
-        self.setting_changes.note_triggers(&rules);
         let may_load = matches!(source, ChangeSource::Insert)
             && on_conflict.is_none()
             && policies.is_none()
@@ -253,18 +252,10 @@ impl Binder<'_> {
             }
             None => (None, Vec::new()),
         };
-        let change = Some(Change {
-            rules,
-            source,
-            conflict,
-            view_checks,
-            policies,
-            returning,
-            may_load,
-            input_calls,
-            row_calls,
-        });
-        Ok(Bound::Write(Box::new(BoundWrite { input, change, fields, with: Vec::new() })))
+        let change =
+            Change { rules, source, conflict, view_checks, policies, returning, may_load, input_calls, row_calls };
+        self.setting_changes.note_triggers(&change);
+        Ok(Bound::Write(Box::new(BoundWrite { input, change: Some(change), fields, with: Vec::new() })))
     }
 
     fn conflict_programs(&mut self, clause: OnConflict) -> Conflict {
