@@ -373,7 +373,11 @@ fn rows_between_stray_quotes_are_not_joined_without_a_flag() {
     }
     let told = load("", "id\ttitle\tyear\n1\t\"Open\n2\tInch 12\"\t1994\n");
     assert!(told.contains("imported 1 row ") && told.contains("read 2 lines from line 2"), "{told}");
+    let twice = "id\ttitle\tyear\n1\t\"Open\t1990\n2\tB\t1992\n3\tInch 12\"\t1994\n4\t\"Open\n5\tInch\"\t1999\n";
+    assert!(load("", twice).contains("line 2: this could be"));
     for data in [
+        "id\tcode\n1\t\"func a() {\n\treturn\n}\"\n2\tx\n",
+        "id,note\n1,\"Prices:\n1,200 for A\nthanks\"\n2,x\n",
         "id,note\n1,\"one\ntwo,three\nfour\"\n2,x\n",
         "name\tcode\nk\t\"if a:\n\tb\nc\nd\ne\"\nl\tx\n",
         "id\tnote\n1\t\"one\ntwo\"\n2\tx\n",

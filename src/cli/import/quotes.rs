@@ -24,7 +24,7 @@ const COMMA_ROWS_MIN: usize = 3;
 struct Suspect {
     line: u64,
     lines: usize,
-    /// The lines that have as many fields as a row, or zero if they are a minority or only one.
+    /// The lines that have as many fields as a row, or zero if they are a minority, only one, or lack the last line.
     rows: usize,
     /// For each field, whether at most one of those lines has a number, a date or nothing there.
     text_fields: Vec<bool>,
@@ -85,10 +85,8 @@ impl<'a> QuoteCheck<'a> {
         let are_quotes_meant = self.are_quotes_meant || header.split(self.delimiter).map(str::trim).all(is_quoted);
         let could_be_rows = |suspect: &Suspect| suspect.rows >= rows_min && fits(suspect);
         let are_quotes_needed = self.suspects.iter().any(|it| it.is_ragged() && !could_be_rows(it));
-        if !are_quotes_meant
-            && !are_quotes_needed
-            && let Some(suspect) = suspects().find(|it| could_be_rows(it))
-        {
+        let is_clear = |suspect: &Suspect| !are_quotes_needed || !suspect.is_ragged() && suspect.rows >= COMMA_ROWS_MIN;
+        if !are_quotes_meant && let Some(suspect) = suspects().find(|it| could_be_rows(it) && is_clear(it)) {
             return Err(suspect.error());
         }
         let noted = suspects().find(|it| it.rows > 0).or(suspects().next().filter(|_| !are_quotes_meant));
@@ -127,7 +125,9 @@ impl<'a> QuoteCheck<'a> {
         if whole < lines && !quoted_parts(text).any(|part| part.contains(self.delimiter)) {
             return None;
         }
-        let rows = if whole >= 2 && 2 * whole >= lines { whole } else { 0 };
+        // The first line of a quoted last column is nearly always whole, so only the last line is evidence.
+        let ends_whole = lines_of(text).last().is_some_and(|line| self.is_whole(line));
+        let rows = if ends_whole && whole >= 2 && 2 * whole >= lines { whole } else { 0 };
         let mut values = vec![0_usize; self.layout.names.len()];
         for row in whole_lines() {
             for (count, field) in values.iter_mut().zip(row.split(self.delimiter).map(str::trim)) {
