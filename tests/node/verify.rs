@@ -187,9 +187,10 @@ fn a_generated_column_is_no_fault_after_a_change_of_its_type() {
     let (status, report) = verify(&node, &[]);
     assert_eq!((status, report.matches("after a change of its type").count()), (Some(0), 2), "{report}");
 
-    // A column that was computed again is checked again.
+    // A column that was computed again is checked again, also after a change that converts nothing.
     let changes = "
         ALTER TABLE t ALTER rewritten SET EXPRESSION AS (third(k));
+        ALTER TABLE t ALTER rewritten TYPE float8;
         CREATE OR REPLACE FUNCTION third(k int) RETURNS numeric IMMUTABLE LANGUAGE sql AS 'SELECT 0.0'";
     client.batch_execute(changes).unwrap();
     let (status, report) = verify(&node, &[]);

@@ -70,8 +70,9 @@ pub async fn set_types(execution: &mut Execution<'_>, old: &Arc<Table>, changes:
             column.data_type = if is_key_column(old, column.id) { to.with_value_keys() } else { to };
         }
         (column.domain, column.storage) = (change.to.domain, None);
-        column.is_converted |=
-            column.generated.is_some() && execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys);
+        column.is_converted |= column.generated.is_some()
+            && (impact == Impact::Rows || column.data_type != old.columns[position].data_type)
+            && execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys);
         assignments.push((position, value));
     }
     let rewrites = impacts.values().any(|impact| *impact == Impact::Rows);
