@@ -3,7 +3,7 @@
 //! A copy of a damaged record would count as a second vote for it, or replace the sound records altogether.
 
 use crate::{
-    base::{ids::Seat, key, merge},
+    base::{ids::Seat, join::join_all, key, merge},
     catalog::Catalog,
     error::{Error, Result},
     replication::multi::{
@@ -14,8 +14,8 @@ use crate::{
 use bytes::Bytes;
 use std::cmp::Ordering;
 
-/// Keys in one request to a replica.
-const KEYS_AT_ONCE: usize = 256;
+/// Keys in one request to a replica. The last page of a move is compared while writers wait, so round trips must be few.
+const KEYS_AT_ONCE: usize = 4096;
 
 /// Replaces each record that most replicas contradict with theirs, and returns the positions of the ties. `entries` are in the order
 /// of their keys, and `others` are the replicas besides their source. A replica abstains with an empty reply.
@@ -42,9 +42,10 @@ pub async fn outvote_damage(
     let (mut ties, mut done) = (Vec::new(), 0);
     while done < entries.len() && !differing.is_empty() {
         let (mut count, mut replies) = (KEYS_AT_ONCE.min(entries.len() - done), Vec::new());
-        for seat in &differing {
-            let keys = entries[done..done + count].iter().map(|entry| entry.key.clone()).collect();
-            let theirs = ask(*seat, DigestRequest { keys, ..DigestRequest::default() }).await?.entries;
+        let keys = entries[done..done + count].iter().map(|entry| entry.key.clone()).collect();
+        let request = DigestRequest { keys, ..DigestRequest::default() };
+        for reply in join_all(differing.iter().map(|seat| Box::pin(ask(*seat, request.clone()))).collect()).await {
+            let theirs = reply?.entries;
             if !theirs.is_empty() {
                 count = count.min(theirs.len());
                 replies.push(theirs);
