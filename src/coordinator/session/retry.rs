@@ -103,6 +103,17 @@ fn awaits_leader(session: &Session, error: &Error) -> bool {
     (error.has_lost_leader() || error.is_damaged_replica()) && running_for < LEADERLESS_MAX
 }
 
+/// Gives up moving the snapshot, so that the next attempt reads moved rows where they were (`execution/query/reroute.rs`). False if
+/// the transaction cannot read them there.
+fn pin_snapshot(connection: &mut Connection) -> bool {
+    let Some(open) = &mut connection.transaction else { return false };
+    let is_possible = open.kv.participants().is_empty() && open.kv.level() != Level::Serializable;
+    if is_possible {
+        open.kv.reads_mut().give_up();
+    }
+    is_possible
+}
+
 /// The retry state of one statement.
 struct Retry {
     is_read: bool,
@@ -176,7 +187,8 @@ impl Retry {
         let keeps_transaction = match self.is_read {
             // The current catalog has not helped: the row has moved to a tablet that cannot be read at the snapshot.
             true if !self.is_autocommit && error.is_stale_snapshot() && self.tries_left < READ_TRIES_MAX - 2 => {
-                self.follow_moved_rows(connection).await?
+                let may_move = connection.mark().has_all_reads();
+                self.follow_moved_rows(connection).await? || may_move && pin_snapshot(connection)
             }
             true => !self.is_autocommit,
             // It has left nothing in the transaction.

@@ -349,6 +349,8 @@ fn a_leader_that_is_cut_off_goes_on_until_it_hears_of_its_successor() {
         env.sleep(Duration::from_secs(10)).await;
         assert_eq!(on(old, "INSERT INTO t VALUES (2, 2)").await, "INSERT 0 1");
         assert_eq!(on(old, "UPDATE t SET v = 7 WHERE k = 1").await, "UPDATE 1");
+        let counted = on(old, "SELECT v FROM t WHERE k = 1; SELECT count(*) FROM t").await;
+        assert!(counted.ends_with("Int8(2)\nSELECT 1"), "{counted}");
         assert_eq!(replicas_of(&machines, third, "t")[0].id, next.id);
         let token = on(third, "INSERT INTO t VALUES (3, 3); SHOW distdb.session").await;
         let token = token.split('"').nth(1).expect("a token");

@@ -7,9 +7,11 @@ use super::{
 };
 use distdb::{
     base::{sqlstate::SqlState, value::Value},
-    coordinator::{Fetch, Lookahead, PointReads, Session},
+    coordinator::{Fetch, Lookahead, PartitionAction, PointReads, Session, TableName},
     error::Result,
 };
+use futures_lite::future::zip;
+use std::time::Duration;
 
 /// The first column for the first of these keys, each read in a transaction of its own; `None` if the first read has to go through a portal.
 async fn answer_run(session: &mut Session, name: &str, keys: &[i32]) -> Result<Option<Vec<Option<i64>>>> {
@@ -111,4 +113,26 @@ fn one_setting_turns_every_shortcut_off() {
         }
         assert!(costs[0].iter().zip(&costs[1]).all(|(on, off)| on + 0.25 < *off), "{costs:?}");
     });
+}
+
+#[test]
+fn reads_by_key_of_an_implicit_transaction_outlast_a_move() {
+    for shape in [Shape::Single { cores: 2 }, Shape::Cluster { nodes: 3, cores: 1 }] {
+        with_meter(shape, move |meter| async move {
+            let create = "CREATE TABLE r (k INT PRIMARY KEY, v INT) PARTITION BY RANGE (k)";
+            meter.setup(&[create, "INSERT INTO r VALUES (1, 100), (9, 100)"]).await;
+            let moving = async {
+                meter.scenario.env.sleep(Duration::from_secs(1)).await;
+                let split = PartitionAction::Split { pid: 0, key: Some("5".into()) };
+                meter.door(0, 0).coordinator.partitions().run(&TableName::table("r"), split, true).await.unwrap();
+                ask(&mut meter.session(0, 0), "UPDATE r SET v = 0").await.unwrap();
+            };
+            let reads = "SELECT v FROM r WHERE k = 1; SELECT pg_sleep(20); SELECT v FROM r WHERE k = 9";
+            let (mut reader, mut writer) = (meter.session(0, 0), meter.session(0, 0));
+            let writes = format!("{reads}; UPDATE r SET v = 101 WHERE k = 9");
+            let ((read, written), ()) = zip(zip(ask(&mut reader, reads), ask(&mut writer, &writes)), moving).await;
+            assert!(read.unwrap().ends_with("Int4(100)\nSELECT 1"), "{shape:?}");
+            assert_eq!(written.unwrap_err().state(), SqlState::SERIALIZATION_FAILURE, "{shape:?}");
+        });
+    }
 }

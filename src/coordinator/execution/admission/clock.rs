@@ -37,7 +37,7 @@ const LONG_OVERDUE: Duration = Duration::from_secs(3);
 enum Reach {
     Nothing,
     Row(TabletId, Vec<u8>),
-    /// Those of leader-follower tables, for a statement that is a transaction of its own.
+    /// Those of leader-follower tables, for a statement outside of a transaction block.
     Tablets(BTreeSet<TabletId>),
     Anything,
 }
@@ -242,7 +242,7 @@ async fn ask_tablets(connection: &Connection, reach: &Reach) -> Result<()> {
 
 fn reach_of(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Reach {
     match reach_by_key(execution, statement, values) {
-        Reach::Anything if execution.is_autocommit() => {
+        Reach::Anything if execution.state.depth == 0 && !execution.connection.is_in_block() => {
             leader_tablets(&execution.connection.catalog(), statement).map_or(Reach::Anything, Reach::Tablets)
         }
         reach => reach,

@@ -29,8 +29,9 @@ use std::{collections::BTreeMap, sync::Arc};
 pub(crate) type MapSearches = BTreeMap<KeyspaceId, MapSearch>;
 
 /// Whether the queries of a transaction follow moved rows. Its snapshot can then no longer move, which only a writer depends on.
+/// A transaction that has given up its read set has nothing to lose by that.
 pub(crate) fn is_allowed(connection: &Connection, view: &ReadView) -> bool {
-    connection.settings.is_read_only()
+    (connection.settings.is_read_only() || !connection.mark().has_all_reads())
         && view.transaction.is_none()
         && connection.settings.level() != Level::Serializable
 }

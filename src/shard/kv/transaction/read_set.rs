@@ -204,8 +204,9 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// Whether the read set had not overflowed by then.
-    pub(super) fn has_all_reads(self) -> bool {
+    /// Whether all reads were remembered by then. Otherwise the snapshot cannot move.
+    #[inline]
+    pub fn has_all_reads(self) -> bool {
         !self.unknown
     }
 
