@@ -103,9 +103,14 @@ fn before_effects(plan: &Logical, with_effects: &BTreeSet<usize>) -> BTreeSet<us
     let has_effects = |expr: &Expr| {
         effects(expr) > 0 || any(expr, &|part| subplan_of(part).is_some_and(|it| with_effects.contains(&it)))
     };
+    // The change that a gate waits for may be in a data-modifying WITH query, where no expression of this plan shows it.
+    let is_gate = |(plan, _): (&Logical, usize)| match plan {
+        Logical::Nested { nesting, .. } => matches!(&**nesting, Nesting::Lateral(lateral) if lateral.is_gate),
+        _ => false,
+    };
     let (mut found, mut pending) = (BTreeSet::new(), vec![plan]);
     while let Some(plan) = pending.pop() {
-        if !plan.any_expression(&has_effects) && !plan.calls_set_routine() {
+        if !plan.any_expression(&has_effects) && !plan.calls_set_routine() && !plan.operators().any(is_gate) {
             plan.walk(&mut |part| found.extend(subplan_of(part)));
         } else if !preconditions(plan).iter().any(has_effects) {
             pending.extend(started_inputs(plan));
