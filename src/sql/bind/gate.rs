@@ -31,14 +31,23 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The calls that run subplans, by their numbers.
 type Calls = BTreeMap<usize, Expr>;
 
-/// Defers the subplans that have effects or are among `of_settings`, unless they are needed whenever the statement starts.
+/// What the subplans of a statement have to do with settings.
+#[derive(Default)]
+pub(super) struct SettingUses {
+    /// Those that read or change settings.
+    pub dependent: BTreeSet<usize>,
+    /// The WITH queries with a known change. Their plans need not show it: it may be in RETURNING or in a trigger.
+    pub with_queries: BTreeSet<usize>,
+}
+
+/// Defers the subplans that have effects or depend on settings, unless they are needed whenever the statement starts.
 /// WITH queries must be expanded.
 pub(super) fn add_gates(
     root: Option<&mut Logical>,
     subplans: &mut [BoundSubplan],
-    of_settings: &BTreeSet<usize>,
+    SettingUses { dependent: of_settings, with_queries }: SettingUses,
 ) -> Result<()> {
-    let with_effects = with_effects(subplans);
+    let with_effects = with_effects(subplans, with_queries);
     if with_effects.is_empty() && of_settings.is_empty() {
         return Ok(());
     }
@@ -83,9 +92,8 @@ pub(super) fn add_gates(
     Ok(())
 }
 
-/// The subplans that have effects or read a subplan with effects.
-fn with_effects(subplans: &[BoundSubplan]) -> BTreeSet<usize> {
-    let mut found = BTreeSet::new();
+/// Adds the subplans that have effects or read a subplan with effects.
+fn with_effects(subplans: &[BoundSubplan], mut found: BTreeSet<usize>) -> BTreeSet<usize> {
     for (number, subplan) in subplans.iter().enumerate().filter(|(_, it)| it.runs != SubplanRuns::Slot) {
         let mut has_effects = subplan.plan.any_expression(&|expr| effects(expr) > 0)
             || subplan.is_volatile && subplan.plan.calls_set_routine();
@@ -103,14 +111,9 @@ fn before_effects(plan: &Logical, with_effects: &BTreeSet<usize>) -> BTreeSet<us
     let has_effects = |expr: &Expr| {
         effects(expr) > 0 || any(expr, &|part| subplan_of(part).is_some_and(|it| with_effects.contains(&it)))
     };
-    // The change that a gate waits for may be in a data-modifying WITH query, where no expression of this plan shows it.
-    let is_gate = |(plan, _): (&Logical, usize)| match plan {
-        Logical::Nested { nesting, .. } => matches!(&**nesting, Nesting::Lateral(lateral) if lateral.is_gate),
-        _ => false,
-    };
     let (mut found, mut pending) = (BTreeSet::new(), vec![plan]);
     while let Some(plan) = pending.pop() {
-        if !plan.any_expression(&has_effects) && !plan.calls_set_routine() && !plan.operators().any(is_gate) {
+        if !plan.any_expression(&has_effects) && !plan.calls_set_routine() {
             plan.walk(&mut |part| found.extend(subplan_of(part)));
         } else if !preconditions(plan).iter().any(has_effects) {
             pending.extend(started_inputs(plan));

@@ -37,7 +37,7 @@ use crate::{
     },
 };
 use sqlparser::ast::{self, Spanned};
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 type Strength = (RowLockMode, LockWait);
 
@@ -219,7 +219,7 @@ impl BoundStatement {
             }
             locking.push(locks);
         }
-        add_gates(self.bound.plan_mut(), &mut self.subplans, &BTreeSet::new())
+        add_gates(self.bound.plan_mut(), &mut self.subplans, Default::default())
     }
 }
 

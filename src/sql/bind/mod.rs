@@ -339,7 +339,7 @@ impl<'a> Binder<'a> {
             )?,
             false => Default::default(),
         };
-        gate::add_gates(bound.plan_mut(), &mut self.subplans, &of_settings)?;
+        gate::add_gates(bound.plan_mut(), &mut self.subplans, of_settings)?;
         let mut parameters = Vec::with_capacity(self.parameters.len());
         for (index, decided) in self.parameters.into_iter().enumerate() {
             let Some(data_type) = decided.filter(|data_type| data_type.kind != TypeKind::Unknown) else {

@@ -89,7 +89,7 @@ impl SettingChanges {
     }
 }
 
-/// Binds a part that may run again for each row: a subquery, a LATERAL item or the check of a new row.
+/// Binds a part that may run again for each row: a subquery, a LATERAL item, an inlined function or the check of a new row.
 pub(super) fn repeated<'a, T>(binder: &mut Binder<'a>, bind: impl FnOnce(&mut Binder<'a>) -> T) -> T {
     let outer = std::mem::replace(&mut binder.setting_changes.is_repeated, true);
     let bound = bind(binder);

@@ -9,7 +9,7 @@
 
 use super::{
     BindContext,
-    gate::{gate, is_constant, preconditions, take_preconditions},
+    gate::{SettingUses, gate, is_constant, preconditions, take_preconditions},
     lazy_subquery::subplan_of,
     rows::integer_literal,
     setting_changes::shows_change,
@@ -77,13 +77,13 @@ fn is_start_time(function: Function) -> bool {
     ["now", "statement_timestamp"].into_iter().flat_map(candidates).any(|it| it.function == function)
 }
 
-/// Rewrites the plans of a statement whose WITH queries are expanded. Returns the subplans that depend on settings.
+/// Rewrites the plans of a statement whose WITH queries are expanded.
 pub(super) fn order(
     root: Option<&mut Logical>,
     subplans: &mut Vec<BoundSubplan>,
     with_queries: BTreeSet<usize>,
     context: &BindContext<'_>,
-) -> Result<BTreeSet<usize>> {
+) -> Result<SettingUses> {
     let (count, of_programs) = (subplans.len(), named_by_row_programs(subplans));
     let mut ordering =
         Ordering { subplans, context, with_queries, access: Vec::new(), single: BTreeSet::new(), of_programs };
@@ -106,7 +106,8 @@ pub(super) fn order(
     if let Some(root) = root {
         ordering.rewrite(root)?;
     }
-    Ok((0..count).filter(|number| ordering.access[*number] != Access::None).collect())
+    let dependent = (0..count).filter(|number| ordering.access[*number] != Access::None).collect();
+    Ok(SettingUses { dependent, with_queries: ordering.with_queries })
 }
 
 /// See `Binder::row_program`.

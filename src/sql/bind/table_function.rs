@@ -9,6 +9,7 @@ use super::{
     folding::is_stored_in_lower_case,
     lookup::Lookup,
     routine::{INLINED_DEPTH_MAX, put_arguments},
+    setting_changes::repeated,
     size::count_implied,
 };
 use crate::{
@@ -66,7 +67,7 @@ pub(super) fn inlined(binder: &mut Binder<'_>, call: &SetCall, columns: &[DataTy
     }
     let body = Body { parsed, query, arguments, columns };
     context.state.inlined.borrow_mut().push(routine.oid);
-    let rows = is_transparent(binder, &body).then(|| in_place(binder, &body)).transpose();
+    let rows = is_transparent(binder, &body).then(|| repeated(binder, |binder| in_place(binder, &body))).transpose();
     context.state.inlined.borrow_mut().pop();
     rows.map_err(Error::without_position)
 }
