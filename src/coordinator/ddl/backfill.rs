@@ -144,7 +144,7 @@ impl Job {
         let written =
             cancel.race(transaction.write(vec![TableUse::of(&self.table)], writes, Some(Duration::ZERO))).await;
         if written.is_err() {
-            transaction.rollback().await;
+            transaction.rollback_until(cancel.rollback_overdue(core.shard.router())).await;
             return written;
         }
         transaction.commit().await

@@ -136,9 +136,7 @@ pub(super) async fn attempt_change(
     };
     after_lock::after_statement(session, !matches!(statement.body, Body::Define(_))).await?;
     session.finish_command().await?;
-    if let Some(open) = &mut session.connection.transaction {
-        open.kv.release_unused_locks().await;
-    }
+    session.connection.release_unused_locks().await?;
     let Some(batches) = batches else { return Ok(Started::Command(tag)) };
     session.run = Run::Rows { batches, tag };
     Ok(Started::Rows(prepared.fields_of(statement)))

@@ -29,7 +29,7 @@ pub use locks::{Link, SessionId};
 pub use ops::{DistinctKeys, OpCounts};
 pub use transaction::{
     AfterLock, CatalogAccess, CatalogChange, CatalogLocks, Fencing, FullScans, InFlight, InnerReads, Level, Loader,
-    Mark, ReadSet, Recorder, Scan, Transaction, WatchedReads, WriteBatch, concurrent_change, is_conflict,
+    Mark, ReadSet, Recorder, Scan, Transaction, UndoTask, WatchedReads, WriteBatch, concurrent_change, is_conflict,
 };
 pub use transaction::{DeferredRow, outcome_unknown, retired_storage};
 

@@ -210,6 +210,8 @@ fn a_rollback_to_a_savepoint_without_a_majority_is_cancelled_and_keeps_nothing()
     for work in [
         "SAVEPOINT s; INSERT INTO t SELECT generate_series(1, 20)",
         "SAVEPOINT s; LOCK t",
+        "SAVEPOINT s; CREATE VIEW v AS SELECT 1",
+        "CREATE VIEW v AS SELECT 1; SAVEPOINT s; ALTER TABLE t ADD n INT",
         "SELECT pg_advisory_xact_lock(1); SAVEPOINT s; SELECT pg_advisory_xact_lock(2)",
     ] {
         with_meter(THREE, move |meter| async move {
@@ -229,4 +231,37 @@ fn a_rollback_to_a_savepoint_without_a_majority_is_cancelled_and_keeps_nothing()
             assert_eq!(outcome(&mut meter.session(0, 0), after).await, "SELECT 1", "{work}");
         });
     }
+}
+
+#[test]
+fn a_cancelled_statement_does_not_wait_for_the_rollback_of_a_schema_change() {
+    for text in ["INSERT INTO t SELECT generate_series(1, 20)", "CREATE TABLE other (k INT)", "COMMIT"] {
+        with_meter(THREE, move |meter| async move {
+            let Scenario { env, machines, .. } = &meter.scenario;
+            meter.setup(&["CREATE TABLE t (k INT PRIMARY KEY)"]).await;
+            let mut session = meter.session(0, 0);
+            ask(&mut session, "BEGIN; CREATE TABLE made (k INT); ALTER TABLE t ADD n INT").await.unwrap();
+            machines.all[1..].iter().for_each(|machine| machines.stop(machine, true));
+            env.sleep(Duration::from_secs(5)).await;
+            assert_eq!(cancelled(&meter, &mut session, text).await, "57014", "{text}");
+            machines.all[1..].iter().for_each(|machine| machines.start(machine).unwrap());
+            env.sleep(Duration::from_secs(15)).await;
+            let again = "ROLLBACK; CREATE TABLE made (k INT); ALTER TABLE t ADD n INT; SELECT * FROM t";
+            assert_eq!(outcome(&mut session, again).await, "SELECT 0", "{text}");
+        });
+    }
+}
+
+#[test]
+fn a_cancelled_release_of_an_advisory_lock_does_not_wait_for_a_leader() {
+    with_meter(THREE, |meter| async move {
+        let Scenario { env, machines, .. } = &meter.scenario;
+        let mut session = meter.session(0, 0);
+        ask(&mut session, "SELECT pg_advisory_lock(1), pg_advisory_lock(2)").await.unwrap();
+        machines.all[1..].iter().for_each(|machine| machines.stop(machine, true));
+        // The leader has stepped down by then, but the lease still runs.
+        env.sleep(Duration::from_secs(2)).await;
+        let state = cancelled(&meter, &mut session, "SELECT pg_advisory_unlock(2), pg_sleep(9)").await;
+        assert!(matches!(state.as_str(), "57014" | "57P01"), "{state}");
+    });
 }

@@ -279,7 +279,7 @@ pub async fn open_for(
             Err(error) => boxed(retry.recover(execution, error)).await?,
         }
     };
-    retry.finish(execution).await;
+    retry.finish(execution).await?;
     Ok(cursor)
 }
 

@@ -5,7 +5,7 @@
 
 use super::visibility;
 use crate::{
-    base::{boxed::boxed, ids::TransactionId, sqlstate::SqlState},
+    base::{ids::TransactionId, sqlstate::SqlState},
     coordinator::{
         execution::{Execution, host::runtime},
         state::transaction::checkpoint::Checkpoint,
@@ -83,9 +83,7 @@ impl NestedRetry {
     }
 
     /// After the last attempt: releases the locks that only earlier ones took.
-    pub async fn finish(&self, caller: &mut Execution<'_>) {
-        if self.conflicts > 0 {
-            boxed(caller.connection.open_transaction().kv.release_unused_locks()).await;
-        }
+    pub async fn finish(&self, caller: &mut Execution<'_>) -> Result<()> {
+        if self.conflicts > 0 { caller.connection.release_unused_locks().await } else { Ok(()) }
     }
 }

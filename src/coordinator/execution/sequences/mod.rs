@@ -243,7 +243,7 @@ pub(super) async fn await_alter(
     let _link = connection.kv().map(|open| shard.kv().link(open.id(), waiter.id()));
     let (target, mode) = (LockTarget::Table(TableId(sequence.oid)), (LockMode::RowExclusive, true));
     let locked = connection.cancel.race(waiter.lock_name(target, mode, connection.lock_timeout())).await;
-    waiter.rollback().await;
+    waiter.rollback_until(connection.cancel.rollback_overdue(shard.router())).await;
     locked?;
     connection.cancel.race(shard.control().refresh_catalog()).await?;
     let catalog = connection.catalog();

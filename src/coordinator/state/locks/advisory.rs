@@ -10,7 +10,11 @@
 use super::lease::{Holder, Lease};
 use crate::{
     base::{boxed::boxed, features::Feature, lock_mode::LockMode, sqlstate::SqlState},
-    coordinator::state::{cancel::locks_lost, connection::Connection, transaction::SessionTransaction},
+    coordinator::state::{
+        cancel::{Cancel, locks_lost},
+        connection::Connection,
+        transaction::SessionTransaction,
+    },
     env::{Task, TaskClass},
     error::{Error, Result},
     kv::{self, AdvisoryKey, Kv, LockTarget},
@@ -36,8 +40,6 @@ struct Owner {
     kv: kv::Transaction,
     /// The statement of a request that has not succeeded. It may still wait, or have been granted.
     unfinished: Option<u32>,
-    /// The statements whose release a cancel request has interrupted.
-    unreleased: Vec<u32>,
     lease: Rc<Lease>,
     _renewing: Task<()>,
 }
@@ -59,7 +61,7 @@ impl AdvisoryLocks {
 
     /// Whether a cancel request has interrupted the last release.
     pub(crate) fn has_unreleased(&self) -> bool {
-        self.owner.as_ref().is_some_and(|owner| !owner.unreleased.is_empty())
+        self.owner.as_ref().is_some_and(|owner| !owner.kv.undoing.is_finished())
     }
 
     /// Ties a transaction to the locks: deadlocks may run through both.
@@ -100,9 +102,9 @@ impl AdvisoryLocks {
     }
 
     /// Fails if the locks were lost.
-    pub(crate) async fn check(&self) -> Result<()> {
+    pub(crate) async fn check(&self, cancel: &Cancel) -> Result<()> {
         match &self.owner {
-            Some(owner) if !self.held.is_empty() && !owner.lease.renew().await? => Err(locks_lost()),
+            Some(owner) if !self.held.is_empty() && !cancel.race(owner.lease.renew()).await? => Err(locks_lost()),
             _ => Ok(()),
         }
     }
@@ -120,33 +122,19 @@ impl AdvisoryLocks {
     async fn release_unused(&mut self) {
         let Some(owner) = &mut self.owner else { return };
         let unused = self.held.extract_if(.., |_, held| held.by_session == 0 && held.by_transaction.is_none());
-        owner.unreleased.extend(unused.map(|(_, held)| held.statement).chain(owner.unfinished.take()));
+        let statements = Vec::from_iter(unused.map(|(_, held)| held.statement).chain(owner.unfinished.take()));
         self.note_holder();
         if let Some(owner) = self.owner.take_if(|_| self.held.is_empty()) {
             let Owner { kv, lease, .. } = *owner;
             return boxed(kv.rollback_until(lease.rollback_overdue())).await;
         }
-        if let Some(owner) = self.owner.as_mut().filter(|owner| !owner.unreleased.is_empty()) {
-            boxed(owner.release()).await;
+        let Some(owner) = &mut self.owner else { return };
+        if !statements.is_empty() {
+            owner.kv.release_names(statements);
         }
-    }
-}
-
-impl Owner {
-    /// Rolls back the statements of the locks that are no longer needed.
-    async fn release(&mut self) {
-        let Owner { kv, unreleased, lease, .. } = self;
-        let releasing = async {
-            while let Some(statement) = unreleased.last().copied() {
-                if let Err(error) = kv.release_statement(statement).await {
-                    tracing::warn!(%error, "an advisory lock may stay until its session has released all others");
-                }
-                unreleased.pop();
-            }
-        };
-        // The end of the transaction releases what is left, unless session-level locks keep the owner alive.
-        let outlasts = lease.holder.get() == Holder::Session;
-        future::or(releasing, if outlasts { boxed(future::pending()) } else { lease.rollback_overdue() }).await
+        if !owner.kv.undoing.is_finished() {
+            future::or(owner.kv.undoing.finish(), owner.lease.rollback_overdue()).await;
+        }
     }
 }
 
@@ -215,8 +203,7 @@ impl Connection {
             let lease = Rc::new(Lease::new(kv.clone(), owner.id(), cancel.clone()));
             // In the class of heartbeats, so that queries do not delay it.
             let _renewing = kv.router().env().spawn(TaskClass::Replication, lease.clone().keep());
-            self.advisory.owner =
-                Some(Box::new(Owner { kv: owner, unfinished: None, unreleased: Vec::new(), lease, _renewing }));
+            self.advisory.owner = Some(Box::new(Owner { kv: owner, unfinished: None, lease, _renewing }));
         }
         let (Some(open), Some(owner)) = (&mut self.transaction, &mut self.advisory.owner) else {
             return Err(Error::internal("an advisory lock is taken outside of a transaction"));
@@ -224,8 +211,9 @@ impl Connection {
         // While the owner waits, the transaction depends on it, and not the other way round.
         open.link = None;
         open.link = Some(kv.link(open.kv.id(), owner.kv.id()));
-        owner.unfinished = Some(owner.kv.statement() + 1);
         let locking = async {
+            owner.kv.undoing.finish().await;
+            owner.unfinished = Some(owner.kv.statement() + 1);
             let is_locked = owner.kv.lock_name(LockTarget::Advisory(key), (mode, waits), timeout).await?;
             if is_locked && !owner.lease.confirm().await? { Err(locks_lost()) } else { Ok(is_locked) }
         };

@@ -96,12 +96,22 @@ impl Connection {
         self.open_transaction().kv.table_use(table).filter(|_| has_locks)
     }
 
+    /// Releases the locks that only earlier attempts at the statement took. If it is cancelled, the statement's rollback does that.
+    pub async fn release_unused_locks(&mut self) -> Result<()> {
+        let Some(open) = self.transaction.as_mut().filter(|open| open.kv.has_unused_locks()) else { return Ok(()) };
+        let releasing = async {
+            open.kv.release_unused_locks().await;
+            Ok(())
+        };
+        boxed(self.cancel.race(releasing)).await
+    }
+
     /// For a statement that keeps meeting changed rows: gives up its row locks, and keeps other writers out of its tables instead.
     pub async fn lock_contended_tables(&mut self) -> Result<()> {
         let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
         let tables = self.contended.take().unwrap_or_default();
+        self.release_unused_locks().await?;
         let kv = &mut self.open_transaction().kv;
-        kv.release_unused_locks().await;
         for table in tables {
             kv.begin_statement();
             kv.lock_table(table, timeout, cancel.requested()).await?;

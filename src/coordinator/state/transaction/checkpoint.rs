@@ -42,7 +42,7 @@ impl Checkpoint {
         if let Some(open) = &mut connection.transaction
             && open.kv.has_defined_since(self.mark)
         {
-            boxed(open.kv.undo_definitions(self.mark, self.catalog.clone())).await?;
+            connection.cancel.race(boxed(open.kv.undo_definitions(self.mark, self.catalog.clone()))).await?;
         }
         Ok(())
     }

@@ -222,7 +222,7 @@ impl Connection {
             checked = boxed(locks.before_commit(timeout, cancel.requested())).await;
         }
         if checked.is_ok() && has_written && core.shard.router().leaders_can_change() {
-            checked = self.advisory.check().await;
+            checked = self.advisory.check(&self.cancel).await;
         }
         if let Err(error) = checked {
             self.roll_back().await;

@@ -7,12 +7,12 @@
 //! aborted rows of the storages. So the catalog's counters alone are committed before its id slot is released.
 
 use super::{
-    CatalogChange, CatalogLocks, Transaction, all,
+    CatalogChange, CatalogLocks, Savepoint, Transaction, all,
     catalog_copy::CatalogCopy,
     commit::{
         decide, dismiss_bystanders, log_undelivered, outcome_unknown, prepare, prepare_some, resolve_in_background,
     },
-    table_lock::{check_still_held, unlock},
+    table_lock::{CATALOG, check_still_held, unlock},
 };
 use crate::{
     base::{
@@ -214,13 +214,11 @@ pub(super) async fn undo(transaction: &mut Transaction) {
     }
 }
 
-/// Returns to the catalog of the newest savepoint and releases the locks taken since. The writes were discarded before.
-pub(super) async fn undo_to_savepoint(transaction: &mut Transaction) {
-    let Some(savepoint) = transaction.savepoints.last() else { return };
+/// Returns to the catalog of a savepoint and releases the locks taken since. The writes were discarded before.
+pub(super) async fn undo_to_savepoint(transaction: &mut Transaction, savepoint: Savepoint) {
     let (Some(saved), Some(copy)) = (&savepoint.catalog_change, &mut transaction.catalog_change) else {
-        let statement = savepoint.statement;
         discard_change(transaction).await;
-        return super::table_lock::unlock_since(transaction, statement).await;
+        return super::table_lock::unlock_since(transaction, savepoint.statement).await;
     };
     let change = copy.get_mut();
     let undone = change.current.clone();
@@ -234,12 +232,31 @@ pub(super) async fn undo_to_savepoint(transaction: &mut Transaction) {
     }
 }
 
+/// If this future is dropped, the next call does the rest.
 async fn discard_change(transaction: &mut Transaction) {
-    if let Some(copy) = transaction.catalog_change.take() {
-        // Boxed: every statement that can fail would need room for a commit.
-        boxed(retire_ids(&transaction.kv, copy)).await;
+    // A cancelled commit may have left the commit lock, which the commit of the counters needs.
+    if transaction.table_locks.contains(CATALOG) && transaction.catalog_change().is_some_and(|it| it.read_at.is_none())
+    {
+        boxed(CatalogLocks(transaction).release_commit_lock()).await;
     }
-    CatalogLocks(transaction).release_layout().await;
+    if transaction.catalog_change.is_some() || transaction.layout_holder.is_some() {
+        retire_in_task(transaction);
+    }
+    transaction.undoing.finish().await;
+}
+
+fn retire_in_task(transaction: &mut Transaction) {
+    let (kv, copy, holder) =
+        (transaction.kv.clone(), transaction.catalog_change.take(), transaction.layout_holder.take());
+    let retiring = async move {
+        if let Some(copy) = copy {
+            retire_ids(&kv, copy).await;
+        }
+        if let Some(holder) = holder {
+            holder.rollback().await;
+        }
+    };
+    transaction.undoing.push(transaction.kv.router().env(), boxed(retiring));
 }
 
 /// Commits the counters of a change that is rolled back. The caller's transaction still holds its slot, or the whole catalog.

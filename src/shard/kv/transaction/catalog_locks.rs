@@ -177,14 +177,15 @@ impl CatalogLocks<'_> {
             kv.control().refresh_catalog().await.map(|()| read_at)
         };
         let read_at = future::or(async { Err(interrupt.await) }, reading).await;
-        if read_at.is_err() {
+        // The rollback of a cancelled statement releases the lock, and does not wait long for that.
+        if read_at.as_ref().is_err_and(|error| error.state() != SqlState::QUERY_CANCELED) {
             self.release_commit_lock().await;
         }
         read_at.map_err(|error| error.with_effect(Effect::NotDone))
     }
 
     /// The rollback needs it to issue the ids.
-    async fn release_commit_lock(&mut self) {
+    pub(super) async fn release_commit_lock(&mut self) {
         let system = [system_tablet(&self.0.kv.router().catalog())].into();
         table_lock::unlock(&self.0.kv, self.0.id, &system, Some(CATALOG)).await;
         self.0.table_locks.remove(CATALOG);

@@ -2,7 +2,7 @@
 
 use super::{Transaction, all, route};
 use crate::{
-    base::{ids::TabletId, lock_mode::LockMode},
+    base::{boxed::boxed, ids::TabletId, lock_mode::LockMode},
     catalog::system_tablet,
     error::Result,
     rpc::calls,
@@ -105,5 +105,20 @@ impl Transaction {
     /// Releases the locks of one statement, or ends its wait. The transaction must have no other call in flight.
     pub async fn release_statement(&self, statement: u32) -> Result<()> {
         self.undo_statements(statement..=statement, false).await
+    }
+
+    /// The same in the background, for statements that have locked names. Await [`Transaction::undoing`] before the next call.
+    pub fn release_names(&mut self, statements: Vec<u32>) {
+        let (kv, transaction) = (self.kv.clone(), self.id);
+        let releasing = async move {
+            let system = system_tablet(&kv.router().catalog());
+            for statement in statements {
+                let call = calls::Rollback { transaction, statements: statement..=statement, keep_locks: false };
+                if let Err(error) = kv.router().call(system, call).await {
+                    tracing::warn!(%error, "an advisory lock may stay until its session has released all others");
+                }
+            }
+        };
+        self.undoing.push(self.kv.router().env(), boxed(releasing));
     }
 }

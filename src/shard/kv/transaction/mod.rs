@@ -32,6 +32,7 @@ mod serializable;
 mod table_lock;
 #[cfg(test)]
 mod tests;
+mod undo_task;
 mod write;
 
 pub use after_lock::{AfterLock, FullScans, WatchedReads};
@@ -49,6 +50,7 @@ pub use scan::Scan;
 pub(super) use second_phase::Unconfirmed;
 pub use serializable::Recorder;
 pub use table_lock::Fencing;
+pub use undo_task::UndoTask;
 pub use write::WriteBatch;
 
 use self::{catalog_copy::CatalogCopy, table_lock::TableLocks};
@@ -108,6 +110,8 @@ pub struct Transaction {
     /// Holds the layout lock and the id slot of that change (`catalog_locks.rs`).
     layout_holder: Option<Box<Transaction>>,
     table_locks: TableLocks,
+    /// What an interrupted rollback has left running. The next rollback waits for it.
+    pub undoing: UndoTask,
     /// The version of the catalog under which the participants last had all its writes (`moves.rs`).
     placed_under: u64,
     level: Level,
@@ -120,6 +124,7 @@ pub struct Transaction {
     deferred: RefCell<Option<Box<DeferredRow>>>,
 }
 
+#[derive(Clone)]
 struct Savepoint {
     /// The first statement after it.
     statement: u32,
@@ -158,6 +163,7 @@ impl Transaction {
             catalog_change: None,
             layout_holder: None,
             table_locks: TableLocks::default(),
+            undoing: UndoTask::default(),
             placed_under: kv.router().catalog_version(),
             level: Level::Snapshot,
             catalog_statement: 0,
@@ -272,13 +278,7 @@ impl Transaction {
         catalog_change::undo(self).await;
     }
 
-    /// Disables an interrupt after a change of the catalog. Undoing that commits its counters, which must not stop half-way.
-    fn unless_defining<'a>(&self, interrupt: Boxed<'a, ()>) -> Boxed<'a, ()> {
-        if self.catalog_change.is_none() && self.layout_holder.is_none() { interrupt } else { boxed(future::pending()) }
-    }
-
-    async fn abort_until(&mut self, interrupt: Boxed<'_, ()>) {
-        let mut interrupt = self.unless_defining(interrupt);
+    async fn abort_until(&mut self, mut interrupt: Boxed<'_, ()>) {
         if until(boxed(self.abort()), &mut interrupt).await.is_none() {
             self.abort_in_background(None);
         }
@@ -288,7 +288,7 @@ impl Transaction {
         let mut rest = Transaction::empty(&self.kv, self.id, None);
         (rest.participants, rest.contacted) = (take(&mut self.participants), take(&mut self.contacted));
         (rest.table_locks, rest.catalog_change) = (take(&mut self.table_locks), self.catalog_change.take());
-        rest.layout_holder = self.layout_holder.take();
+        (rest.layout_holder, rest.undoing) = (self.layout_holder.take(), take(&mut self.undoing));
         let aborting = async move {
             rest.abort().await;
             drop(registration);
@@ -331,12 +331,13 @@ impl Transaction {
         if undone.transpose()?.is_none() {
             return Ok(false);
         }
-        let mut interrupt = self.unless_defining(interrupt);
-        Ok(until(boxed(catalog_change::undo_to_savepoint(self)), &mut interrupt).await.is_some())
+        let Some(savepoint) = self.savepoints.last().cloned() else { return Ok(true) };
+        Ok(until(boxed(catalog_change::undo_to_savepoint(self, savepoint)), &mut interrupt).await.is_some())
     }
 
     /// Undoes the statements after `mark` with their changes of the catalog, so that [`Transaction::refresh`] can let them run again.
     /// `before` is the transaction's copy of the catalog at the mark. Row locks and table locks stay for the next attempt.
+    /// If this future is dropped, the caller must roll back, as after an error.
     pub async fn undo_definitions(&mut self, mark: Mark, before: Option<Rc<CatalogChange>>) -> Result<()> {
         let first = mark.next_statement();
         self.undo_statements(first..=self.statement, true).await?;
@@ -346,9 +347,8 @@ impl Transaction {
                 self.table_locks.remove(table);
             }
         }
-        self.savepoints.push(Savepoint { statement: self.statement + 1, catalog_change: before });
-        catalog_change::undo_to_savepoint(self).await;
-        self.savepoints.pop();
+        let savepoint = Savepoint { statement: self.statement + 1, catalog_change: before };
+        catalog_change::undo_to_savepoint(self, savepoint).await;
         self.catalog_statement = first - 1;
         Ok(())
     }
@@ -490,7 +490,8 @@ impl Drop for Transaction {
         let holds_nothing = self.participants.is_empty()
             && self.contacted.is_empty()
             && self.table_locks.is_empty()
-            && self.layout_holder.is_none();
+            && self.layout_holder.is_none()
+            && self.undoing.is_finished();
         if !holds_nothing {
             self.abort_in_background(Some(registration));
         }

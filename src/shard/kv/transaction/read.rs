@@ -229,6 +229,12 @@ impl Transaction {
         }
     }
 
+    /// Whether earlier attempts at the running statement may have left locks.
+    #[inline]
+    pub fn has_unused_locks(&self) -> bool {
+        self.earlier_attempts.is_some()
+    }
+
     /// After a refreshed statement has succeeded: releases the locks that only its earlier attempts took.
     pub async fn release_unused_locks(&mut self) {
         let Some(statements) = self.earlier_attempts.take() else { return };

@@ -171,7 +171,7 @@ pub(super) async fn acquire(
         }
         // After a failed upgrade the transaction still relies on the weaker lock.
         Err(_) if was_held => {}
-        Err(error) if error.state() == SqlState::QUERY_CANCELED && table != CATALOG => {
+        Err(error) if error.state() == SqlState::QUERY_CANCELED => {
             let _ = kv.router().env().timeout(CANCELLED_RELEASE_MAX, locks.release(kv, id, Some(table))).await;
         }
         Err(_) => locks.release(kv, id, Some(table)).await,
