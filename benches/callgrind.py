@@ -4,6 +4,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 COMMAND = ["valgrind", "-q", "--tool=callgrind", "--dump-instr=yes", "--dump-line=no"]
 COMMAND += ["--compress-pos=no", "--compress-strings=no"]
@@ -11,6 +12,8 @@ ALLOCATES = re.compile(r"mi_(malloc|zalloc|realloc)_aligned$")
 COPIES = re.compile("_*mem(cpy|move)")
 # A call graph leaves out what costs an operation fewer instructions.
 SHOWN_MIN = 20
+
+Key = TypeVar("Key")
 
 
 @dataclass
@@ -21,10 +24,12 @@ class Profile:
     # By caller and callee: the calls, and all instructions within them.
     calls: Counter[tuple[str, str]] = field(default_factory=Counter)
     within: Counter[tuple[str, str]] = field(default_factory=Counter)
+    # How long it was recorded.
+    seconds: float = 0.0
 
     @staticmethod
-    def parse(text: Iterable[str]) -> "Profile":
-        profile, lines = Profile(), iter(text)
+    def parse(text: Iterable[str], seconds: float = 0.0) -> "Profile":
+        profile, lines = Profile(seconds=seconds), iter(text)
         current: dict[str, str] = {}
         for line in lines:
             if line.startswith("0x"):
@@ -46,6 +51,15 @@ class Profile:
         self.addresses.subtract(other.addresses)
         self.calls.subtract(other.calls)
         self.within.subtract(other.within)
+
+    def subtract_idle(self, idle: "Profile") -> None:
+        """Takes out what an idle node does in the same time."""
+        share = self.seconds / idle.seconds
+
+        def scaled(counts: Counter[Key]) -> Counter[Key]:
+            return Counter({key: round(count * share) for key, count in counts.items()})
+
+        self.subtract(Profile(scaled(idle.own), scaled(idle.addresses), scaled(idle.calls), scaled(idle.within)))
 
     def calls_of(self, callees: re.Pattern[str]) -> int:
         return sum(count for (_, callee), count in self.calls.items() if callees.match(callee))

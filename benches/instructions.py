@@ -6,8 +6,8 @@ On one core it fails if a count exceeds that in instructions.json by 5 %. The re
 `cargo build --release --workspace` on x86-64.
 
 The counts of reads do not depend on a quiet machine; those of writes can vary by some percent.
-They leave out the kernel, cache misses and waiting, and the node runs on the portable back end,
-since valgrind cannot follow io_uring.
+They leave out what an idle node does in the same time, the kernel, cache misses and waiting.
+The node runs on the portable back end, since valgrind cannot follow io_uring.
 """
 
 import argparse
@@ -16,7 +16,7 @@ import re
 import shutil
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import callgrind
@@ -33,29 +33,46 @@ BACKGROUND = re.compile("TableBuilder::add|statistics::(sample|sketch)")
 SAMPLES = 2
 ATTEMPTS_MAX = 12
 SETTLE_SECONDS = 15
+IDLE_SECONDS = 5
 SHORT_RUNS = 5
 
 # By operation and by what is counted.
 Counts = dict[str, dict[str, float]]
 
 
-def undisturbed(workload: Workload, pid: int, name: str, runs: int) -> Profile:
-    """Repeats a run that a flush, a compaction or an automatic ANALYZE has disturbed.
+def undisturbed(folder: Path, pid: int, work: Callable[[int], None], idle: Profile | None = None) -> Profile:
+    """Repeats a run that a flush, a compaction or an automatic ANALYZE has disturbed. `work` gets the number of the attempt.
 
-    Other periodic work only ever adds to a count, so the cheapest of a few runs is the one without it.
+    Other rare work only ever adds to a count, so the cheapest of a few runs is the one without it.
     """
     samples: list[Profile] = []
     for attempt in range(ATTEMPTS_MAX):
         run("vgdb", f"--pid={pid}", "zero")
-        workload.run(name, runs, runs + attempt)
+        began = time.monotonic()
+        work(attempt)
+        seconds = time.monotonic() - began
         run("vgdb", f"--pid={pid}", "dump")
-        newest = max(workload.folder.glob("out.*"), key=lambda path: int(path.suffix[1:]))
-        profile = Profile.parse(newest.read_text(errors="replace").splitlines())
+        newest = max(folder.glob("out.*"), key=lambda path: int(path.suffix[1:]))
+        profile = Profile.parse(newest.read_text(errors="replace").splitlines(), seconds)
+        if idle:
+            profile.subtract_idle(idle)
         if not any(map(BACKGROUND.search, profile.own)):
             samples.append(profile)
         if len(samples) == SAMPLES:
             return min(samples, key=lambda sample: sample.own.total())
     sys.exit("the node's background work does not end")
+
+
+def measure(workload: Workload, pid: int, name: str, runs: int, idle: Profile) -> Profile:
+    """The difference of a short and a long run, which leaves out connecting and planning."""
+
+    def of_runs(count: int) -> Profile:
+        return undisturbed(workload.folder, pid, lambda attempt: workload.run(name, count, count + attempt), idle)
+
+    workload.run(name, runs // 2, 0)
+    short, long = of_runs(SHORT_RUNS), of_runs(SHORT_RUNS + runs)
+    long.subtract(short)
+    return long
 
 
 def profiles(options: argparse.Namespace) -> Iterator[tuple[str, Profile, int]]:
@@ -75,16 +92,13 @@ def profiles(options: argparse.Namespace) -> Iterator[tuple[str, Profile, int]]:
         wrapper = [*callgrind.COMMAND, f"--callgrind-out-file={folder / 'out'}"]
         with local_node.running(binary, folder, port, flags, wrapper) as node:
             workload.fill_cache()
+            idle = undisturbed(folder, node.pid, lambda _: time.sleep(IDLE_SECONDS))
             first_write = next(filter(writes, options.only), None)
             for name in options.only:
                 if name == first_write:
                     workload.fill_memtable()
                 runs = max(options.operations // operations_in_run(name), 20)
-                workload.run(name, runs // 2, 0)
-                # The difference of a short and a long run leaves out connecting and planning.
-                short, long = (undisturbed(workload, node.pid, name, SHORT_RUNS + more) for more in (0, runs))
-                long.subtract(short)
-                yield name, long, runs * operations_in_run(name)
+                yield name, measure(workload, node.pid, name, runs, idle), runs * operations_in_run(name)
             # Valgrind removes its pipes only at an orderly exit.
             node.terminate()
             node.wait()

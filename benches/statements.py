@@ -45,6 +45,7 @@ SCRIPTS = {
     "read": Script(READ),
     "pipeline": Script(f"\\startpipeline\n{READ * 32}\\endpipeline\n", operations=32),
     "unprepared": Script(READ, "extended"),
+    "literal": Script(READ, "simple"),
     "ordered": Script(ORDERED),
     "join": Script(JOIN),
     "join-unprepared": Script(JOIN, "extended"),

@@ -34,6 +34,12 @@ class Counting(unittest.TestCase):
         self.assertEqual(profile.calls_of(ALLOCATES), 4)
         self.assertEqual(next(profile.call_graph(2)), "275 (own 175) kv::get")
 
+    def test_idle_work_is_subtracted_in_proportion_to_the_time(self):
+        profile = Profile.parse(DUMP.splitlines(), seconds=2)
+        profile.subtract_idle(Profile.parse(DUMP.splitlines(), seconds=4))
+        self.assertEqual(profile.by_layer(), {"kv": 175, "allocator": 100})
+        self.assertEqual(profile.calls_of(ALLOCATES), 2)
+
     def test_five_percent_more_instructions_fail(self):
         self.assertEqual(compared(10_499, 2), [])
         self.assertEqual(compared(10_500, 2), ["read: 10500 instructions, but 10000 are recorded"])
