@@ -121,6 +121,21 @@ pub enum MergeAction {
 }
 
 impl ChangeSource {
+    /// The events of [`Change::events`] without that of ON CONFLICT.
+    pub fn events(&self) -> Vec<(TriggerEvent, Vec<usize>)> {
+        let of_action = |action: &MergeAction| match action {
+            MergeAction::Insert => (TriggerEvent::Insert, Vec::new()),
+            MergeAction::Update(positions) => (TriggerEvent::Update, positions.clone()),
+            MergeAction::Delete => (TriggerEvent::Delete, Vec::new()),
+        };
+        match self {
+            ChangeSource::Insert => vec![(TriggerEvent::Insert, Vec::new())],
+            ChangeSource::Update(positions) => vec![(TriggerEvent::Update, positions.clone())],
+            ChangeSource::Delete => vec![(TriggerEvent::Delete, Vec::new())],
+            ChangeSource::Merge(actions) => actions.iter().map(of_action).collect(),
+        }
+    }
+
     /// Its name in tags and messages.
     pub fn command(&self) -> &'static str {
         match self {
@@ -145,17 +160,7 @@ impl ChangeSource {
 impl Change {
     /// The events for which statement triggers fire, in the order of BEFORE triggers, with the assigned positions.
     pub fn events(&self) -> Vec<(TriggerEvent, Vec<usize>)> {
-        let of_action = |action: &MergeAction| match action {
-            MergeAction::Insert => (TriggerEvent::Insert, Vec::new()),
-            MergeAction::Update(positions) => (TriggerEvent::Update, positions.clone()),
-            MergeAction::Delete => (TriggerEvent::Delete, Vec::new()),
-        };
-        let mut events = match &self.source {
-            ChangeSource::Insert => vec![(TriggerEvent::Insert, Vec::new())],
-            ChangeSource::Update(positions) => vec![(TriggerEvent::Update, positions.clone())],
-            ChangeSource::Delete => vec![(TriggerEvent::Delete, Vec::new())],
-            ChangeSource::Merge(actions) => actions.iter().map(of_action).collect(),
-        };
+        let mut events = self.source.events();
         let update = self.conflict.as_ref().and_then(|conflict| conflict.update.as_ref());
         events.extend(update.map(|update| (TriggerEvent::Update, update.positions.clone())));
         events.sort_by_key(|(event, _)| (*event != TriggerEvent::Insert, *event != TriggerEvent::Update));

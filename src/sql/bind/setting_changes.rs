@@ -12,7 +12,7 @@ use crate::{
     base::ids::SchemaId,
     catalog::{
         routine::Routine,
-        trigger::{TriggerFiring, TriggerTiming},
+        trigger::{TriggerEvent, TriggerFiring, TriggerTiming},
     },
     error::Result,
     sql::{
@@ -22,7 +22,7 @@ use crate::{
             functions::routines::{called_routine, volatile_kernel},
         },
         parse::scan::{Kind, Lexeme, Scanner},
-        plan::write::Change,
+        plan::{expressions::walk, logical::Logical, write::TableRules},
     },
 };
 use std::collections::BTreeSet;
@@ -52,6 +52,16 @@ struct VolatileCall {
     is_per_row: bool,
 }
 
+impl VolatileCall {
+    fn of(expr: &Expr) -> Option<VolatileCall> {
+        let Expr::Call { function, arguments, .. } = expr else { return None };
+        let routine = called_routine(*function, arguments);
+        let may_change = routine.is_some() || function.changes_settings();
+        (may_change && function::volatility(*function) == Volatility::Volatile)
+            .then_some(VolatileCall { routine, is_per_row: true })
+    }
+}
+
 impl SettingChanges {
     /// A position among the calls, for [`SettingChanges::note_with_query`].
     pub fn mark(&self) -> usize {
@@ -67,14 +77,29 @@ impl SettingChanges {
     }
 
     /// Notes the triggers that run while the statement still reads and checks rows.
-    pub fn note_triggers(&mut self, change: &Change) {
-        let early = change.rules.triggers.iter().filter(|(it, _)| {
+    pub fn note_triggers(&mut self, rules: &TableRules, events: &[TriggerEvent], context: &BindContext<'_>) {
+        let early = rules.triggers.iter().filter(|(it, _)| {
             it.timing != TriggerTiming::After
                 && it.firing != TriggerFiring::Disabled
-                && change.events().iter().any(|(event, _)| it.events.contains(event))
+                && events.iter().any(|event| it.events.contains(event))
         });
-        self.calls
-            .extend(early.map(|(it, _)| VolatileCall { routine: Some(it.function), is_per_row: it.for_each_row }));
+        let calls = early.map(|(it, _)| VolatileCall { routine: Some(it.function), is_per_row: it.for_each_row });
+        self.note_implied(calls.collect(), context);
+    }
+
+    /// Notes a stored expression, such as a default. Another binder has bound it.
+    pub fn note_stored(&mut self, expr: &Expr, context: &BindContext<'_>) {
+        let mut calls = Vec::new();
+        walk(expr, &mut |part| calls.extend(VolatileCall::of(part)));
+        self.note_implied(calls, context);
+    }
+
+    /// Most calls that the statement's text does not show change nothing, so only a known change counts.
+    fn note_implied(&mut self, calls: Vec<VolatileCall>, context: &BindContext<'_>) {
+        if has_known_change(calls.iter(), context) {
+            self.are_possible = true;
+            self.calls.extend(calls);
+        }
     }
 
     /// Whether a stable call of the part that is being bound may be computed once. Notes that it is.
@@ -128,11 +153,19 @@ pub(super) fn noted(binder: &mut Binder<'_>, mut call: Expr, scope: Scope<'_>) -
     Ok(call)
 }
 
+/// Whether the expressions of a plan have a known change, apart from their subqueries.
+pub(super) fn has_changing_expression(plan: &Logical, context: &BindContext<'_>) -> bool {
+    let mut calls = Vec::new();
+    plan.walk(&mut |part| calls.extend(VolatileCall::of(part)));
+    has_known_change(calls.iter(), context)
+}
+
 fn has_known_change<'c>(calls: impl Iterator<Item = &'c VolatileCall>, context: &BindContext<'_>) -> bool {
     calls.map(|call| call.routine).collect::<Option<Vec<u32>>>().is_none_or(|routines| shows_change(routines, context))
 }
 
-/// Whether the text of some routines, or of those that they name, has `set_config`, SET or RESET.
+/// Whether the text of some routines, or of those that they name, has `set_config`, SET or RESET. In a set-returning routine any
+/// EXECUTE counts, because no cheap rule gives such a routine its turn.
 pub(super) fn shows_change(routines: impl IntoIterator<Item = u32>, context: &BindContext<'_>) -> bool {
     let (mut pending, mut seen) = (Vec::from_iter(routines), BTreeSet::new());
     while let Some(oid) = pending.pop() {
@@ -141,7 +174,7 @@ pub(super) fn shows_change(routines: impl IntoIterator<Item = u32>, context: &Bi
         // The latest first.
         let mut before = [";"; 3];
         while let Ok(Some(lexeme)) = scanner.next() {
-            if is_change(lexeme, before) {
+            if is_change(lexeme, before) || routine.returns_set && lexeme.text.eq_ignore_ascii_case("execute") {
                 return true;
             } else if lexeme.text == "(" {
                 let name = identifier(before[0]);

@@ -3,7 +3,7 @@
 //! Applications choose a tenant that way, so neither the join order nor an early run of a subquery may decide what a row policy sees.
 //!
 //! - An item of FROM that changes settings for one row runs before the rest of its FROM clause, which waits behind a gate (`gate.rs`).
-//! - So does a set-returning routine with a known change (`setting_changes.rs`), and the first row of a data-modifying WITH query with one.
+//! - So does a set-returning routine with a known change (`setting_changes.rs`), and the first row of a WITH query with one.
 //! - A subquery that depends on settings runs when it is first needed. An expression that follows a change asks for it, and a gate
 //!   runs it for any other.
 
@@ -12,7 +12,7 @@ use super::{
     gate::{SettingUses, gate, is_constant, preconditions, take_preconditions},
     lazy_subquery::subplan_of,
     rows::integer_literal,
-    setting_changes::shows_change,
+    setting_changes::{has_changing_expression, shows_change},
     size::check_depth,
     subquery::new_slot,
     with::used_by,
@@ -87,19 +87,26 @@ pub(super) fn order(
     let (count, of_programs) = (subplans.len(), named_by_row_programs(subplans));
     let mut ordering =
         Ordering { subplans, context, with_queries, access: Vec::new(), single: BTreeSet::new(), of_programs };
-    // A subplan refers only to earlier ones.
+    let mut with_change = ordering.with_queries.clone();
+    // As bound, a subplan refers only to earlier ones.
     for number in 0..count {
         let subplan = &mut ordering.subplans[number];
         let (kind, runs) = (subplan.kind, subplan.runs);
         let mut plan = std::mem::replace(&mut subplan.plan, Logical::one_row());
+        let changes_rows = (kind, runs) == (SubplanKind::Array, SubplanRuns::Slot);
+        if ordering.has_known_change(&plan, &with_change) {
+            with_change.insert(number);
+        }
         if kind == SubplanKind::Rows && ordering.is_single(&plan) {
             ordering.single.insert(number);
-        } else if kind == SubplanKind::Rows && ordering.changing_query(&plan).is_some() {
+        } else if (kind == SubplanKind::Rows || changes_rows)
+            && runs != SubplanRuns::PerRow
+            && with_change.contains(&number)
+        {
             ordering.with_queries.insert(number);
         }
         let access = ordering.rewrite(&mut plan)?;
         // The plan of a data-modifying WITH query shows neither its RETURNING nor its triggers.
-        let changes_rows = (kind, runs) == (SubplanKind::Array, SubplanRuns::Slot);
         ordering.access.push(if changes_rows { Access::Changes } else { access });
         ordering.subplans[number].plan = plan;
     }
@@ -294,18 +301,20 @@ impl Ordering<'_> {
         Ok(())
     }
 
-    /// The leaf of a plan that only shows the rows of a WITH query with a known change.
-    fn changing_query<'p>(&self, plan: &'p Logical) -> Option<&'p Logical> {
-        let (leaf, _) = plan.operators().find(|(it, _)| !shows_all_rows(it))?;
-        used_by(leaf).is_some_and(|number| self.with_queries.contains(&number)).then_some(leaf)
+    /// Whether a plan has a known change, itself or by one of these subplans.
+    fn has_known_change(&self, plan: &Logical, subplans: &BTreeSet<usize>) -> bool {
+        plan.any_expression(&|expr| any(expr, &|part| subplan_of(part).is_some_and(|it| subplans.contains(&it))))
+            || plan.operators().any(|(operator, _)| self.is_changing_call(operator))
+            || has_changing_expression(plan, self.context)
     }
 
     /// A second reader of an item that has a known change and several rows. A set-returning routine is materialized for that.
     fn changing_rows(&mut self, mut item: &mut Logical) -> Result<Option<Logical>> {
-        while shows_all_rows(item) {
+        while starts_its_input(item) {
             item = below(item, 1);
         }
         if self.is_changing_call(item) {
+            // An earlier subplan may name the new one. The passes that go by their order see the effect in this call.
             let rows = when_needed(self.subplans.len(), DataType::array_of(TypeKind::Record), true)?;
             let (row, types) = (Expr::Row(columns(item.types())), item.types());
             let call = std::mem::replace(item, Logical::Generate { generator: Generator::Rows(rows), types });
@@ -313,7 +322,7 @@ impl Ordering<'_> {
             self.subplans.push(BoundSubplan { plan: call.projected(vec![row]), kind, runs, is_volatile: true });
             return Ok(Some(item.copy()));
         }
-        Ok(self.changing_query(item).map(Logical::copy))
+        Ok(used_by(item).is_some_and(|number| self.with_queries.contains(&number)).then(|| item.copy()))
     }
 
     /// Whether an operator calls a set-returning routine with a known change, and reads no row around it.
@@ -367,9 +376,13 @@ impl Ordering<'_> {
     }
 }
 
-/// A select list, or the fence around a volatile query.
-fn shows_all_rows(plan: &Logical) -> bool {
-    matches!(plan, Logical::Project { .. } | Logical::Limit { limit: None, offset: None, .. })
+/// Whether an operator has one input, and reads it whenever it starts.
+fn starts_its_input(plan: &Logical) -> bool {
+    match plan {
+        Logical::Project { .. } | Logical::Sort { .. } | Logical::Distinct { .. } | Logical::Aggregate { .. } => true,
+        Logical::Filter { .. } | Logical::Limit { .. } => preconditions(plan).is_empty(),
+        _ => false,
+    }
 }
 
 /// The conditions of a join without which it reads nothing of one side, as far as no change of settings affects them.

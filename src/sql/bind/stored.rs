@@ -337,7 +337,10 @@ impl Binder<'_> {
     /// [`bind_stored`] as a part of a statement.
     pub(super) fn stored_expression(&mut self, stored: &StoredSql, row: Row<'_>, to: Option<DataType>) -> Result<Expr> {
         let bound = bind_stored(stored, row, to, self.context)?;
-        self.volatile_calls += usize::from(expr::volatility(&bound) == Volatility::Volatile);
+        if expr::volatility(&bound) == Volatility::Volatile {
+            self.volatile_calls += 1;
+            self.setting_changes.note_stored(&bound, self.context);
+        }
         Ok(bound)
     }
 

@@ -17,6 +17,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
+    catalog::trigger::TriggerEvent,
     error::{Error, Result},
     sql::{
         expr::Expr,
@@ -225,8 +226,13 @@ impl Binder<'_> {
     pub(super) fn pipelined(&mut self, target: &Target, parts: ChangeParts) -> Result<Bound> {
         let ChangeParts { source, mut input, on_conflict, returning } = parts;
         let upserts = on_conflict.as_ref().is_some_and(|clause| clause.update.is_some());
-        let policies = restrict_change(self, target, (&source, &mut input), (upserts, returning.is_some()))?;
         let rules = Arc::new(self.rules_of(&target.table, target.has_instead_triggers())?);
+        if !rules.triggers.is_empty() {
+            let events = source.events().into_iter().map(|(event, _)| event);
+            let events = Vec::from_iter(events.chain(upserts.then_some(TriggerEvent::Update)));
+            self.setting_changes.note_triggers(&rules, &events, self.context);
+        }
+        let policies = restrict_change(self, target, (&source, &mut input), (upserts, returning.is_some()))?;
         let may_load = matches!(source, ChangeSource::Insert)
             && on_conflict.is_none()
             && policies.is_none()
@@ -254,7 +260,6 @@ impl Binder<'_> {
         };
         let change =
             Change { rules, source, conflict, view_checks, policies, returning, may_load, input_calls, row_calls };
-        self.setting_changes.note_triggers(&change);
         Ok(Bound::Write(Box::new(BoundWrite { input, change: Some(change), fields, with: Vec::new() })))
     }
 
