@@ -373,6 +373,9 @@ fn rows_between_stray_quotes_are_not_joined_without_a_flag() {
     }
     let told = load("", "id\ttitle\tyear\n1\t\"Open\n2\tInch 12\"\t1994\n");
     assert!(told.contains("imported 1 row ") && told.contains("read 2 lines from line 2"), "{told}");
+    let rows = String::from_iter((2..6).map(|id| format!("{id}\tB\t1992\n")));
+    let ragged_end = format!("id\ttitle\tyear\n1\t\"Open\t1990\n{rows}Inch 12\"\t1994\n7\tC\t1999\n");
+    assert!(load("", &ragged_end).contains("line 2: this could be"));
     let twice = "id\ttitle\tyear\n1\t\"Open\t1990\n2\tB\t1992\n3\tInch 12\"\t1994\n4\t\"Open\n5\tInch\"\t1999\n";
     assert!(load("", twice).contains("line 2: this could be"));
     for data in [

@@ -20,11 +20,13 @@ use crate::{Error, Result};
 const SUSPECTS_MAX: usize = 1000;
 /// Text often has commas, so fewer lines of it match the number of columns by chance.
 const COMMA_ROWS_MIN: usize = 3;
+/// So many whole lines are suspect although the last line is not whole.
+const RAGGED_END_ROWS_MIN: usize = 4;
 
 struct Suspect {
     line: u64,
     lines: usize,
-    /// The lines that have as many fields as a row, or zero if they are a minority, only one, or lack the last line.
+    /// The lines that have as many fields as a row, or zero if they are a minority or too few.
     rows: usize,
     /// For each field, whether at most one of those lines has a number, a date or nothing there.
     text_fields: Vec<bool>,
@@ -125,9 +127,10 @@ impl<'a> QuoteCheck<'a> {
         if whole < lines && !quoted_parts(text).any(|part| part.contains(self.delimiter)) {
             return None;
         }
-        // The first line of a quoted last column is nearly always whole, so only the last line is evidence.
+        // The first line of a quoted last column is nearly always whole, so a few whole lines are evidence only with the last.
         let ends_whole = lines_of(text).last().is_some_and(|line| self.is_whole(line));
-        let rows = if ends_whole && whole >= 2 && 2 * whole >= lines { whole } else { 0 };
+        let rows =
+            if whole >= (if ends_whole { 2 } else { RAGGED_END_ROWS_MIN }) && 2 * whole >= lines { whole } else { 0 };
         let mut values = vec![0_usize; self.layout.names.len()];
         for row in whole_lines() {
             for (count, field) in values.iter_mut().zip(row.split(self.delimiter).map(str::trim)) {
