@@ -13,7 +13,8 @@ use crate::{
     kv::{InFlight, Loader, WriteBatch, outcome_unknown},
     sql::modify::Layout,
 };
-use std::collections::BTreeMap;
+use futures_lite::future;
+use std::{collections::BTreeMap, rc::Rc};
 
 /// Rows made between two chances for others.
 pub const ROWS_BETWEEN_YIELDS: usize = 16;
@@ -115,9 +116,11 @@ pub async fn end_load(execution: &mut Execution<'_>, loader: &mut Loader) -> Res
 }
 
 /// Ends the load of a statement that has failed; returns the error to answer with.
-pub async fn fail_load(execution: &mut Execution<'_>, flight: &InFlight, error: Error) -> Error {
-    if let Some(transaction) = execution.connection.kv() {
-        flight.abort(transaction).await;
+pub async fn fail_load(execution: &mut Execution<'_>, flight: &Rc<InFlight>, error: Error) -> Error {
+    let Connection { transaction, cancel, core, .. } = &mut *execution.connection;
+    if let Some(open) = transaction {
+        flight.clone().abort(&mut open.kv);
+        future::or(open.kv.undoing.finish(), cancel.rollback_overdue(core.shard.router())).await;
     }
     match error.key().map(<[u8]>::to_vec) {
         Some(key) if error.state() == SqlState::DEADLOCK_DETECTED => after_deadlock(execution, error, key).await,

@@ -235,7 +235,8 @@ fn a_rollback_to_a_savepoint_without_a_majority_is_cancelled_and_keeps_nothing()
 
 #[test]
 fn a_cancelled_statement_does_not_wait_for_the_rollback_of_a_schema_change() {
-    for text in ["INSERT INTO t SELECT generate_series(1, 20)", "CREATE TABLE other (k INT)", "COMMIT"] {
+    const LOAD: &str = "INSERT INTO t SELECT generate_series(1, 50000)";
+    for text in ["INSERT INTO t VALUES (1), (2)", LOAD, "CREATE TABLE other (k INT)", "COMMIT"] {
         with_meter(THREE, move |meter| async move {
             let Scenario { env, machines, .. } = &meter.scenario;
             meter.setup(&["CREATE TABLE t (k INT PRIMARY KEY)"]).await;

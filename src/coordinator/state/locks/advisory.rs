@@ -130,7 +130,7 @@ impl AdvisoryLocks {
         }
         let Some(owner) = &mut self.owner else { return };
         if !statements.is_empty() {
-            owner.kv.release_names(statements);
+            owner.kv.release_in_task(statements);
         }
         if !owner.kv.undoing.is_finished() {
             future::or(owner.kv.undoing.finish(), owner.lease.rollback_overdue()).await;

@@ -205,7 +205,7 @@ impl Connection {
     /// Commits, and then records its DDL, sends its notifications and its writes to multi-leader tables, and releases its advisory
     /// locks. It rolls back instead if these writes are sure to fail, or if the locks were lost.
     async fn commit_mixed(&mut self) -> Result<()> {
-        let core = self.core.clone();
+        let (core, cancel) = (self.core.clone(), self.cancel.clone());
         // The caller has run the checks and read the cursors, because that takes statements.
         let PendingWork { deferred, audited, actions, mut outcome, constraints: _, cursors: _ } =
             std::mem::take(&mut self.open_transaction().pending);
@@ -214,15 +214,15 @@ impl Connection {
         if let Some(row) = &mut outcome
             && checked.is_ok()
         {
-            checked = row.mark_committed(&mut self.open_transaction().kv).await;
+            checked = cancel.race(row.mark_committed(&mut self.open_transaction().kv)).await;
         }
         if checked.is_ok() && self.catalog_change().is_some() {
-            let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
+            let timeout = self.settings.limits().lock;
             let mut locks = crate::kv::CatalogLocks(&mut self.open_transaction().kv);
             checked = boxed(locks.before_commit(timeout, cancel.requested())).await;
         }
         if checked.is_ok() && has_written && core.shard.router().leaders_can_change() {
-            checked = self.advisory.check(&self.cancel).await;
+            checked = self.advisory.check(&cancel).await;
         }
         if let Err(error) = checked {
             self.roll_back().await;

@@ -3,8 +3,8 @@
 //! Such a commit always has two phases: every core installs the new catalog between the decision and its delivery, so that none
 //! admits a writer with the old one. If the outcome is unknown, the table locks stay until the system tablet has resolved it.
 //!
-//! Oids and storages that a rolled-back change has allocated are not reused: clients may have seen the oids, and the trees may hold
-//! aborted rows of the storages. So the catalog's counters alone are committed before its id slot is released.
+//! Oids and storages that a rolled-back change has allocated should not be reused: clients may have seen the oids, and the trees may hold
+//! aborted rows of the storages. So the catalog's counters alone are committed before its id slot is released. That needs a majority.
 
 use super::{
     CatalogChange, CatalogLocks, Savepoint, Transaction, all,
@@ -234,7 +234,7 @@ pub(super) async fn undo_to_savepoint(transaction: &mut Transaction, savepoint: 
 
 /// If this future is dropped, the next call does the rest.
 async fn discard_change(transaction: &mut Transaction) {
-    // A cancelled commit may have left the commit lock, which the commit of the counters needs.
+    // A failed commit may have left the commit lock, which the commit of the counters needs.
     if transaction.table_locks.contains(CATALOG) && transaction.catalog_change().is_some_and(|it| it.read_at.is_none())
     {
         boxed(CatalogLocks(transaction).release_commit_lock()).await;

@@ -152,15 +152,12 @@ impl CatalogLocks<'_> {
         // Without the timeout: commits take turns, which is no conflict between their transactions.
         let read_at = self.take_commit_lock(None, interrupt).await?;
         let Some(copy) = &mut self.0.catalog_change else { return Ok(()) };
-        let checked = copy.get(&self.0.kv).check();
-        match checked {
-            Ok(()) => copy.get_mut().read_at = Some(read_at),
-            Err(_) => self.release_commit_lock().await,
-        }
-        checked
+        copy.get(&self.0.kv).check()?;
+        copy.get_mut().read_at = Some(read_at);
+        Ok(())
     }
 
-    /// Gives a snapshot that this core's catalog is not older than.
+    /// Gives a snapshot that this core's catalog is not older than. After an error the rollback releases the lock.
     async fn take_commit_lock(
         &mut self,
         timeout: Option<Duration>,
@@ -177,10 +174,6 @@ impl CatalogLocks<'_> {
             kv.control().refresh_catalog().await.map(|()| read_at)
         };
         let read_at = future::or(async { Err(interrupt.await) }, reading).await;
-        // The rollback of a cancelled statement releases the lock, and does not wait long for that.
-        if read_at.as_ref().is_err_and(|error| error.state() != SqlState::QUERY_CANCELED) {
-            self.release_commit_lock().await;
-        }
         read_at.map_err(|error| error.with_effect(Effect::NotDone))
     }
 

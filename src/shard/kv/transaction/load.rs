@@ -6,6 +6,7 @@
 use super::{Transaction, route};
 use crate::{
     base::{
+        boxed::boxed,
         ids::TabletId,
         limits::{LOAD_PACK_BYTES, LOAD_PACKS_MAX},
         pack::Pack,
@@ -172,14 +173,13 @@ fn new_pack() -> Pack {
 }
 
 impl InFlight {
-    /// Discards the running statement, whose load has failed, and waits for its packs: after that none of them arrives any more.
-    pub async fn abort(&self, transaction: &Transaction) {
+    /// Discards the running statement, whose load has failed. Once [`Transaction::undoing`] is finished, none of its packs arrives.
+    pub fn abort(self: Rc<Self>, transaction: &mut Transaction) {
         // This also ends the packs' waits for locks.
-        if let Err(error) = transaction.undo_statements(transaction.statement..=transaction.statement, false).await {
-            tracing::warn!(%error, "a load that was given up is waited for");
-        }
+        transaction.release_in_task(vec![transaction.statement]);
         // The load has failed for another reason already.
-        let _ = self.at_most(0).await;
+        let answered = async move { drop(self.at_most(0).await) };
+        transaction.undoing.push(transaction.kv.router().env(), boxed(answered));
     }
 
     /// Waits until at most `packs` are unanswered, or fewer if long rows have made them large; fails if one has failed.

@@ -107,15 +107,15 @@ impl Transaction {
         self.undo_statements(statement..=statement, false).await
     }
 
-    /// The same in the background, for statements that have locked names. Await [`Transaction::undoing`] before the next call.
-    pub fn release_names(&mut self, statements: Vec<u32>) {
-        let (kv, transaction) = (self.kv.clone(), self.id);
+    /// The same in a task, for several statements. Await [`Transaction::undoing`] before the next call.
+    pub fn release_in_task(&mut self, statements: Vec<u32>) {
+        self.deferred.get_mut().take_if(|row| statements.contains(&row.statement));
+        let mut copy = Transaction::empty(&self.kv, self.id, None);
+        copy.contacted.extend(self.known_at());
         let releasing = async move {
-            let system = system_tablet(&kv.router().catalog());
             for statement in statements {
-                let call = calls::Rollback { transaction, statements: statement..=statement, keep_locks: false };
-                if let Err(error) = kv.router().call(system, call).await {
-                    tracing::warn!(%error, "an advisory lock may stay until its session has released all others");
+                if let Err(error) = copy.release_statement(statement).await {
+                    tracing::warn!(%error, "the locks of a statement may stay until their transaction ends");
                 }
             }
         };

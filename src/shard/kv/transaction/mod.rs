@@ -272,14 +272,15 @@ impl Transaction {
 
     async fn abort(&mut self) {
         *self.deferred.get_mut() = None;
+        self.undoing.finish().await;
         commit::decide(&self.kv, self.id, &self.known_at(), Decision::Abort, true).await;
         self.participants.clear();
         self.contacted.clear();
         catalog_change::undo(self).await;
     }
 
-    async fn abort_until(&mut self, mut interrupt: Boxed<'_, ()>) {
-        if until(boxed(self.abort()), &mut interrupt).await.is_none() {
+    async fn abort_until(&mut self, interrupt: Boxed<'_, ()>) {
+        if until(boxed(self.abort()), interrupt).await.is_none() {
             self.abort_in_background(None);
         }
     }
@@ -326,13 +327,16 @@ impl Transaction {
     }
 
     /// Undoes the statements since the newest savepoint. Returns false if `interrupt` resolves first.
-    async fn undo_until(&mut self, statements: RangeInclusive<u32>, mut interrupt: Boxed<'_, ()>) -> Result<bool> {
-        let undone = until(boxed(self.undo_statements(statements, false)), &mut interrupt).await;
-        if undone.transpose()?.is_none() {
-            return Ok(false);
-        }
-        let Some(savepoint) = self.savepoints.last().cloned() else { return Ok(true) };
-        Ok(until(boxed(catalog_change::undo_to_savepoint(self, savepoint)), &mut interrupt).await.is_some())
+    async fn undo_until(&mut self, statements: RangeInclusive<u32>, interrupt: Boxed<'_, ()>) -> Result<bool> {
+        let undoing = async {
+            self.undoing.finish().await;
+            self.undo_statements(statements, false).await?;
+            if let Some(savepoint) = self.savepoints.last().cloned() {
+                catalog_change::undo_to_savepoint(self, savepoint).await;
+            }
+            Ok(true)
+        };
+        until(boxed(undoing), interrupt).await.unwrap_or(Ok(false))
     }
 
     /// Undoes the statements after `mark` with their changes of the catalog, so that [`Transaction::refresh`] can let them run again.
@@ -504,7 +508,7 @@ fn route(catalog: &Catalog, key: &[u8]) -> Result<TabletId> {
 }
 
 /// The result of `work`, unless `interrupt` resolves first.
-async fn until<T>(work: Boxed<'_, T>, interrupt: &mut Boxed<'_, ()>) -> Option<T> {
+async fn until<T>(work: Boxed<'_, T>, interrupt: Boxed<'_, ()>) -> Option<T> {
     let interrupted = async {
         interrupt.await;
         None

@@ -14,7 +14,6 @@ use crate::{
         boxed::boxed,
         features::Feature,
         ids::{TableId, TabletId, TransactionId},
-        sqlstate::SqlState,
     },
     catalog::Catalog,
     error::{Effect, Error, Result},
@@ -24,6 +23,7 @@ use futures_lite::future;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
+    pin::pin,
     time::Duration,
 };
 
@@ -159,7 +159,13 @@ pub(super) async fn acquire(
     let (kv, id) = (&transaction.kv, transaction.id);
     let expected = kv.router().expecting(was_held);
     let request = FenceRequest { router: kv.router(), transaction: id, table, fencing, expected, tablets };
-    let taking = future::or(async { Err(interrupt.await) }, Box::pin(request.take()));
+    let (mut interrupt, mut is_interrupted) = (pin!(interrupt), false);
+    let interrupted = async {
+        let error = interrupt.as_mut().await;
+        is_interrupted = true;
+        Err(error)
+    };
+    let taking = future::or(interrupted, Box::pin(request.take()));
     let taken = match timeout {
         None => taking.await,
         Some(timeout) => kv.router().env().timeout(timeout, taking).await.unwrap_or_else(|| Err(lock_timeout())),
@@ -171,10 +177,15 @@ pub(super) async fn acquire(
         }
         // After a failed upgrade the transaction still relies on the weaker lock.
         Err(_) if was_held => {}
-        Err(error) if error.state() == SqlState::QUERY_CANCELED => {
-            let _ = kv.router().env().timeout(CANCELLED_RELEASE_MAX, locks.release(kv, id, Some(table))).await;
+        Err(_) => {
+            let overdue = async {
+                if !is_interrupted {
+                    interrupt.await;
+                }
+                kv.router().env().sleep(CANCELLED_RELEASE_MAX).await;
+            };
+            future::or(locks.release(kv, id, Some(table)), overdue).await;
         }
-        Err(_) => locks.release(kv, id, Some(table)).await,
     }
     taken
 }

@@ -150,6 +150,9 @@ async fn read_keys(replica: &Replica, keys: Vec<Bytes>) -> Result<Vec<Entry>> {
         if bytes >= REPLY_BYTES {
             break;
         }
+        if entries.len().is_multiple_of(16) {
+            replica.env().yield_if_needed().await;
+        }
     }
     Ok(entries)
 }
