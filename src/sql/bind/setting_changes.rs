@@ -164,8 +164,8 @@ fn has_known_change<'c>(calls: impl Iterator<Item = &'c VolatileCall>, context: 
     calls.map(|call| call.routine).collect::<Option<Vec<u32>>>().is_none_or(|routines| shows_change(routines, context))
 }
 
-/// Whether the text of some routines, or of those that they name, has `set_config`, SET or RESET. In a set-returning routine any
-/// EXECUTE counts, because no cheap rule gives such a routine its turn.
+/// Whether the text of some routines, or of those that they name, has `set_config`, SET or RESET. Other dynamic SQL must not count:
+/// it is common, and its callers would lose their indexes and their guards.
 pub(super) fn shows_change(routines: impl IntoIterator<Item = u32>, context: &BindContext<'_>) -> bool {
     let (mut pending, mut seen) = (Vec::from_iter(routines), BTreeSet::new());
     while let Some(oid) = pending.pop() {
@@ -174,7 +174,7 @@ pub(super) fn shows_change(routines: impl IntoIterator<Item = u32>, context: &Bi
         // The latest first.
         let mut before = [";"; 3];
         while let Ok(Some(lexeme)) = scanner.next() {
-            if is_change(lexeme, before) || routine.returns_set && lexeme.text.eq_ignore_ascii_case("execute") {
+            if is_change(lexeme, before) {
                 return true;
             } else if lexeme.text == "(" {
                 let name = identifier(before[0]);
