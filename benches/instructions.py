@@ -75,12 +75,13 @@ def measure(workload: Workload, pid: int, name: str, runs: int, idle: Profile) -
     return long
 
 
-def profiles(options: argparse.Namespace) -> Iterator[tuple[str, Profile, int]]:
+def profiles(options: argparse.Namespace, cores: int) -> Iterator[tuple[str, Profile, int]]:
     """Gives the name, the profile and the number of its operations."""
     binary, port = options.binary, options.port
     with local_node.data_folder() as folder:
         workload = Workload(binary, folder, port)
-        flags = [f"--cores={options.cores}", "--memory=512MiB", "--io-backend=portable", *workload.make_certificates()]
+        memory = max(512, 256 * cores)
+        flags = [f"--cores={cores}", f"--memory={memory}MiB", "--io-backend=portable", *workload.make_certificates()]
         with local_node.running(binary, folder, port, flags) as node:
             workload.load()
             # Compactions and the scrub would count as much as thousands of reads.
@@ -133,7 +134,7 @@ def parse() -> argparse.Namespace:
     add = parser.add_argument
     add("binary", help="the program distdb; the driver's operations need loadtest beside it")
     add("--only", nargs="+", choices=NAMES, default=NAMES, metavar="NAME", help=", ".join(NAMES))
-    add("--cores", type=int, default=1, help="counts on several cores vary, and are not compared")
+    add("--cores", type=int, nargs="+", default=[1], help="such as 1 2 16; only the counts on one core are compared")
     add("--port", type=int, default=18900, help="the first of 100 ports")
     add("--operations", type=int, default=400, help="fewer find the cache colder than the recorded ones did")
     add("--top", type=int, default=0, help="list this many functions")
@@ -141,26 +142,38 @@ def parse() -> argparse.Namespace:
     add("--compare", nargs="*", choices=KINDS, default=KINDS, help="other profiles match only in allocations")
     add("--record", action="store_true", help=f"write the counts to {RECORDED.name} instead of comparing them")
     options = parser.parse_args()
-    if options.record and options.cores != 1:
+    if options.record and 1 not in options.cores:
         parser.error("only counts on one core are recorded")
+    if min(options.cores) < 1:
+        parser.error("a node needs at least one core")
     if missing := [it for it in (options.binary, "valgrind", "psql", "pgbench") if not shutil.which(it)]:
         parser.error(f"not found: {', '.join(missing)}")
     return options
 
 
-def main() -> None:
-    options = parse()
-    recorded: Counts = json.loads(RECORDED.read_text())
+def count_on(cores: int, options: argparse.Namespace) -> Counts:
     counted: Counts = {}
-    for name, profile, operations in profiles(options):
+    suffix = ""
+    if len(options.cores) > 1:
+        print(f"Cores: {cores}")
+        suffix = f".{cores}"
+    for name, profile, operations in profiles(options, cores):
         counted[name] = report(name, profile, operations, options.top)
         if options.call_graphs:
             options.call_graphs.mkdir(parents=True, exist_ok=True)
-            (options.call_graphs / f"{name}.txt").write_text("\n".join(profile.call_graph(operations)) + "\n")
+            (options.call_graphs / f"{name}{suffix}.txt").write_text("\n".join(profile.call_graph(operations)) + "\n")
+    return counted
+
+
+def main() -> None:
+    options = parse()
+    recorded: Counts = json.loads(RECORDED.read_text())
+    by_cores = {cores: count_on(cores, options) for cores in options.cores}
+    counted = by_cores.get(1, {})
     if options.record:
         lines = (f'  "{name}": {json.dumps(counts)}' for name, counts in (recorded | counted).items())
         RECORDED.write_text("{\n" + ",\n".join(lines) + "\n}\n")
-    elif options.cores == 1 and (risen := list(regressions(counted, recorded, options.compare))):
+    elif risen := list(regressions(counted, recorded, options.compare)):
         sys.exit("\n".join([*risen, "Find the cause with --call-graphs, or accept the counts with --record."]))
 
 
