@@ -7,6 +7,8 @@ from clients import Sample
 
 # Ends the name of a server that runs the binary of --before.
 BEFORE = " before"
+# The peer of three nodes.
+REPLICATED = "PostgreSQL with standbys"
 HEAD = """\
 | Workload | Server | Per second | p99, ms | CPU per operation, µs | Times the peer | Times before |
 | --- | --- | --- | --- | --- | --- | --- |"""
@@ -27,11 +29,12 @@ def ratio(turns: list[Sample], others: list[Sample]) -> str:
 
 
 def lines(title: str, results: dict[str, list[Sample]]) -> str:
-    """The first server is the peer. One without turns has failed."""
+    """The first server is the peer, except that three nodes have a replicated one if it ran. One without turns has failed."""
     peer, rows = next(iter(results)), []
     for name, turns in results.items():
         rate = figure(turn.rate for turn in turns) or "failed"
         figures = [rate, figure(turn.p99_ms for turn in turns), figure(turn.cpu_us for turn in turns)]
-        ratios = ["" if name == peer else ratio(turns, results[peer]), ratio(turns, results.get(name + BEFORE, []))]
+        others = results.get(REPLICATED if name.startswith("three") else peer, results[peer])
+        ratios = ["" if name == peer else ratio(turns, others), ratio(turns, results.get(name + BEFORE, []))]
         rows.append("| " + " | ".join([title if name == peer else "", name, *figures, *ratios]) + " |")
     return "\n".join(rows)

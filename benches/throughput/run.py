@@ -3,7 +3,7 @@
 
 The servers of a row take turns, so that a machine whose speed drifts is fair to all. Servers and clients share the same
 cores. The floor is a server with canned replies, which shows the limit that pgbench and the kernel set. The rows, beside
-PostgreSQL unless noted:
+PostgreSQL unless noted, which for three nodes has two streaming standbys and waits for one:
 
   load       pgbench -i, in rows
   read       a point read by 16 clients; all pgbench rows use prepared statements over TCP
@@ -15,13 +15,15 @@ PostgreSQL unless noted:
   tpcb       pgbench's TPC-B-like transaction
   beside     one client scans 5 rows by key while four insert distant keys into the same table
   tpcc       TPC-C without think times, all transactions; the consistency conditions are checked after the last turn
+  sysbench   its load and five of its workloads by 16 clients, in transactions
   large      point reads, ordered reads and TPC-B on four times as much data as memory, on a single node
   sustained  INSERTs of 100 rows by four clients for ten minutes, with the slowest second, on a single node
   library    Node::get, Node::get_many and Node::scan from application threads, and shard-local calls on one core, beside RocksDB
   etcd       durable writes by the driver on three nodes, beside three members of etcd
   valkey     reads and durable writes by the driver on a single node, 128 in flight, beside Valkey
 
-It needs `cargo build --release --workspace`, a C compiler, and micromamba or conda to install the pinned peers from conda-forge.
+It needs `cargo build --release --workspace`, a C compiler, sysbench, and micromamba or conda to install the pinned peers
+from conda-forge.
 """
 
 import argparse
@@ -41,6 +43,7 @@ import clients
 import peers
 import report
 import servers
+import sysbench
 from clients import Pgbench, Sample
 from peers import ROOT
 from servers import Failure, Machine, Server
@@ -63,7 +66,7 @@ SCRIPTS = {
     "tpcb": ("TPC-B-like", Pgbench(None, logged=1)),
 }
 SINGLE_ROWS = ["large", "sustained"]
-SQL_ROWS = ["load", *SCRIPTS, "beside", "tpcc", *SINGLE_ROWS]
+SQL_ROWS = ["load", *SCRIPTS, "beside", "tpcc", "sysbench", *SINGLE_ROWS]
 ROWS = [*SQL_ROWS, "library", "etcd", "valkey"]
 KEYS = 20_000
 # A turn begins when the servers together use less than this part of a core, or after --settle.
@@ -87,7 +90,9 @@ class Run:
             binaries = {"": self.options.distdb, report.BEFORE: self.options.before}
             for shape, (suffix, binary) in itertools.product(shapes, binaries.items()):
                 if binary:
-                    self.servers.append(stack.enter_context(servers.distdb(machine, shape + suffix, shape, binary)))
+                    defaults = self.options.before_defaults if suffix else self.options.defaults
+                    node = servers.distdb(machine, shape + suffix, shape, binary, defaults)
+                    self.servers.append(stack.enter_context(node))
             yield
 
     def settle(self) -> None:
@@ -135,6 +140,10 @@ class Run:
     def pgbench(self, title: str, script: Pgbench, scale: int) -> None:
         self.measure(title, lambda server, _: script.run(server, scale, self.options.seconds))
 
+    def sysbench(self, workload: str) -> None:
+        rows, seconds = self.options.table_size, self.options.seconds
+        self.measure(f"`{workload}`", lambda server, _: sysbench.run(workload, server, rows, seconds))
+
     def loadtest(self, server: Server, *arguments: str) -> Sample:
         return clients.loadtest(self.options.loadtest, server, list(arguments), self.options.seconds)
 
@@ -158,7 +167,11 @@ class Run:
             self.scans_beside_writers()
         if "tpcc" in rows:
             self.measure("TPC-C, transactions", self.tpcc)
-        self.servers = [it for it in self.servers if it.name.startswith(("PostgreSQL", "single"))]
+        if "sysbench" in rows:
+            self.measure("`sysbench prepare`, rows", lambda it, _: sysbench.prepare(it, self.options.table_size))
+            for workload in sysbench.WORKLOADS:
+                self.sysbench(workload)
+        self.servers = [it for it in self.servers if it.name == "PostgreSQL" or it.name.startswith("single")]
         if "large" in rows:
             self.larger_than_memory()
         if "sustained" in rows:
@@ -242,7 +255,9 @@ class Run:
             self.measure("Reads by the driver, 128 in flight", lambda it, _: turn(it, "get", "kv-get"))
 
     def postgres(self) -> None:
-        with self.start(servers.postgres(self.machine), self.options.shapes):
+        with self.start(servers.postgres(self.machine), self.options.shapes), contextlib.ExitStack() as stack:
+            if "three" in self.options.shapes:
+                self.servers.insert(1, stack.enter_context(servers.postgres(self.machine, report.REPLICATED, 2)))
             self.sql_rows(self.options.only)
 
     def all(self) -> None:
@@ -279,11 +294,14 @@ def parse() -> argparse.Namespace:
     add("--scale", type=positive, default=10, help="of pgbench")
     add("--warehouses", type=positive, default=4, help="of TPC-C")
     add("--shrink", type=positive, default=1, help="divides TPC-C's items, customers and orders")
+    add("--table-size", type=positive, default=100_000, help="the rows in each of sysbench's four tables")
     add("--records", type=positive, default=1_000_000, help="of the library rows")
     add("--cores", type=positive, default=2, help="that everything shares")
     add("--memory-mib", type=positive, default=1024, help="of each node, and PostgreSQL's shared_buffers")
     add("--distdb", type=absolute, default=release / "distdb")
     add("--before", type=absolute, help="another distdb binary, which takes turns too (not in the library rows)")
+    add("--defaults", help="that flag of distdb, such as scalable")
+    add("--before-defaults", help="the same for the binary of --before")
     add("--loadtest", type=absolute, default=release / "loadtest")
     add("--compare", type=absolute, help="tools/compare with RocksDB; by default it is built")
     add("--peers", type=absolute, default=ROOT / "target" / "peers", help="where the peers are, or are installed")
@@ -296,6 +314,8 @@ def parse() -> argparse.Namespace:
     for binary in filter(None, [options.distdb, options.before, options.compare, loadtest]):
         if not os.access(binary, os.X_OK):
             parser.error(f"{binary} is no program; build it with: cargo build --release --workspace")
+    if "sysbench" in options.only and not shutil.which("sysbench"):
+        parser.error("sysbench was not found; install that package, or leave the row out with --only")
     if options.cores > len(os.sched_getaffinity(0)):
         parser.error(f"--cores: this machine has {len(os.sched_getaffinity(0))}")
     if set(SINGLE_ROWS) & set(options.only) and "single" not in options.shapes:

@@ -96,9 +96,9 @@ def running(command: list[str], folder: Path, stop: signal.Signals, **options: A
 
 
 @contextlib.contextmanager
-def postgres(machine: Machine) -> Iterator[Server]:
-    """With its defaults, but for the memory and the connections of the largest row."""
-    folder, port = machine.new_folder("postgresql"), next(machine.ports)
+def postgres(machine: Machine, name: str = "PostgreSQL", standbys: int = 0) -> Iterator[Server]:
+    """With its defaults, but for the memory and the connections of the largest row. A commit waits for any one streaming standby."""
+    folder, port = machine.new_folder(name.lower()), next(machine.ports)
     owner: dict[str, Any] = {}
     if os.getuid() == 0:
         # It refuses to run as root.
@@ -107,11 +107,25 @@ def postgres(machine: Machine) -> Iterator[Server]:
         os.chown(folder, user.pw_uid, user.pw_gid)
     creation = ["initdb", "-D", "data", "-U", "postgres", "-A", "trust", "--locale=C", "--encoding=UTF8"]
     subprocess.run(creation, cwd=folder, check=True, stdout=subprocess.DEVNULL, **owner)
-    command = ["postgres", "-D", "data", "-h", HOST, "-p", str(port), "-k", ""]
+    command = ["postgres", "-h", HOST, "-k", ""]
     command += ["-c", f"shared_buffers={machine.memory_mib}MB", "-c", "max_connections=200"]
-    with running(command, folder, signal.SIGQUIT, **owner) as pid:
-        wait_until(["createdb", "-h", HOST, "-p", str(port), "-U", "postgres", "distdb"], "PostgreSQL")
-        yield Server("PostgreSQL", [pid], [(HOST, port)])
+    command += ["-c", "synchronous_standby_names=ANY 1 (*)"] if standbys else []
+    primary = ["-h", HOST, "-p", str(port), "-U", "postgres"]
+    with contextlib.ExitStack() as stack:
+
+        def start(data: str, port: int) -> int:
+            pid = stack.enter_context(running([*command, "-D", data, "-p", str(port)], folder, signal.SIGQUIT, **owner))
+            wait_until(["pg_isready", "-h", HOST, "-p", str(port)], name)
+            return pid
+
+        pids = [start("data", port)]
+        for standby in (f"standby{number}" for number in range(standbys)):
+            # The slot keeps the log for the standby that commits do not wait for.
+            copy = ["pg_basebackup", *primary, "-D", standby, "-R", "--checkpoint=fast", "--create-slot", "-S", standby]
+            subprocess.run(copy, cwd=folder, check=True, **owner)
+            pids.append(start(standby, next(machine.ports)))
+        wait_until(["createdb", *primary, "distdb"], name)
+        yield Server(name, pids, [(HOST, port)])
 
 
 @contextlib.contextmanager
@@ -148,12 +162,13 @@ def etcd(machine: Machine) -> Iterator[Server]:
 
 
 @contextlib.contextmanager
-def distdb(machine: Machine, name: str, shape: str, binary: Path) -> Iterator[Server]:
+def distdb(machine: Machine, name: str, shape: str, binary: Path, defaults: str | None) -> Iterator[Server]:
     """A single node and a cluster of one get all cores, and each of three nodes gets one."""
     folder, (count, is_cluster) = machine.new_folder(name), SHAPES[shape]
     (folder / "distdb").symlink_to(binary)
     cores = machine.cores if count == 1 else 1
-    cluster = Cluster(str(folder), str(folder), count, cores, ["--log", "warn"], f"{machine.memory_mib}MiB")
+    flags = ["--log", "warn", *(["--defaults", defaults] if defaults else [])]
+    cluster = Cluster(str(folder), str(folder), count, cores, flags, f"{machine.memory_mib}MiB")
     cluster.is_alone = not is_cluster
     for node in cluster.nodes:
         # Each core listens for other nodes and drivers on a port of its own.
