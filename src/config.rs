@@ -185,8 +185,9 @@ pub const SETTINGS: &[Setting] = &[
         key: "defaults",
         flag: "defaults",
         value: "NAME",
-        help: "Defaults of the databases, chosen at the first start: distdb; or postgres, for READ COMMITTED, \
-               Unicode case rules and sequences that increase across nodes",
+        help: "Defaults of the databases, chosen at the first start: distdb; postgres, for READ COMMITTED, \
+               Unicode case rules and sequences that increase across nodes; or scalable, which is postgres with \
+               partitioning = 'auto' for new tables",
         default: "as stored; at first distdb",
     },
     Setting {
@@ -346,6 +347,8 @@ pub struct NodeConfig {
     pub io_backend: IoBackend,
     /// Those of the first databases, and of later ones that name none. A node does not start if others are in use already.
     pub defaults: Option<Defaults>,
+    /// `--defaults scalable`: PostgreSQL's defaults, and `partitioning = 'auto'` for new tables.
+    pub scalable: bool,
     /// Copies of each partition that are wanted; a node alone keeps one.
     pub replication_factor: u16,
     /// Of the cluster that this node begins; one that has begun keeps its own.
@@ -446,6 +449,12 @@ impl Value {
 }
 
 impl NodeConfig {
+    /// The value of `--defaults`.
+    pub(crate) fn preset(&self) -> Option<crate::catalog::Preset> {
+        let defaults = self.defaults.or(self.scalable.then_some(Defaults::Postgres))?;
+        Some(crate::catalog::Preset::of(defaults, self.scalable))
+    }
+
     /// A node inside another program: everything in one folder, no ports, the rest as by default.
     pub fn embedded(folder: impl Into<PathBuf>) -> NodeConfig {
         NodeConfig { data_dir: folder.into(), pg_port: 0, http_port: 0, ..NodeConfig::default() }
@@ -561,6 +570,7 @@ impl Default for NodeConfig {
             cache_bytes: None,
             io_backend: IoBackend::Auto,
             defaults: None,
+            scalable: false,
             replication_factor: 3,
             reads: Reads::default(),
             max_transfer_rate: 64 << 20,

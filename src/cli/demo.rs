@@ -75,7 +75,7 @@ pub struct Demo {
     /// File with the first password of the administrator distdb; or set DISTDB_PASSWORD
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Defaults of the databases, chosen at the first start: distdb or postgres
+    /// Defaults of the databases, chosen at the first start: distdb, postgres or scalable
     #[arg(long, value_name = "NAME")]
     defaults: Option<String>,
     /// The defaults, and the address, password and TLS settings of the client ports.
@@ -269,7 +269,7 @@ impl Demo {
         ];
         let listen = config.listen.map(|address| ("--listen", address.to_string()));
         let password = self.password_file.iter().map(|file| ("--password-file", file.display().to_string()));
-        let defaults = config.defaults.map(|defaults| ("--defaults", defaults.name().to_owned()));
+        let defaults = config.preset().map(|defaults| ("--defaults", defaults.name().to_owned()));
         let words = words
             .into_iter()
             .chain(defaults)

@@ -58,6 +58,8 @@ fn names(config: &NodeConfig) -> Vec<Rule> {
         rule(key, is_name, format!("\"{name}\" is not a valid node name"), hint)
     };
     let mut rules = vec![name("node_id", &config.node_id)];
+    let is_consistent = !config.scalable || config.defaults != Some(super::Defaults::Distdb);
+    rules.push(rule("defaults", is_consistent, "`scalable` includes PostgreSQL's defaults", "Set only one of them."));
     if let Some(zone) = &config.zone {
         let complaint = format!("\"{zone}\" is not a valid zone name");
         rules.push(rule("zone", config.parsed_zone().is_some(), complaint, super::Zone::HINT));

@@ -1,12 +1,13 @@
 //! From text to values: the file's keys, then each setting. What values are good for a node is asked in `check.rs`.
 
 use super::{
-    ClusterNode, Defaults, IoBackend, Machine, NodeAddress, NodeConfig, Origin, Password, Reads, SETTINGS, Value,
+    ClusterNode, IoBackend, Machine, NodeAddress, NodeConfig, Origin, Password, Reads, SETTINGS, Value,
     check::{check, check_each},
     invalid,
 };
 use crate::{
     Result,
+    catalog::Preset,
     env::resolver::{literal, look_up},
 };
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, str::FromStr, time::Duration};
@@ -149,7 +150,8 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         memory_bytes,
         cache_bytes: values.get("cache_size").map(|value| size_or_share(value, memory_bytes)).transpose()?,
         io_backend: values.get("io_backend").map_or(Ok(defaults.io_backend), io_backend)?,
-        defaults: values.get("defaults").map(named_defaults).transpose()?,
+        defaults: values.get("defaults").map(named_defaults).transpose()?.map(Preset::defaults),
+        scalable: values.get("defaults").map(named_defaults).transpose()? == Some(Preset::Scalable),
         replication_factor: values.get("replication_factor").map_or(Ok(defaults.replication_factor), number)?,
         reads: values.get("reads").map_or(Ok(defaults.reads), reads)?,
         max_transfer_rate: values.get("max_transfer_rate").map_or(Ok(defaults.max_transfer_rate), size)?,
@@ -230,9 +232,10 @@ fn reads(value: &Value) -> Result<Reads> {
     }
 }
 
-fn named_defaults(value: &Value) -> Result<Defaults> {
-    Defaults::named(value.text.trim())
-        .ok_or_else(|| value.refuse(format!("there are no defaults \"{}\"", value.text), "Write postgres or distdb."))
+fn named_defaults(value: &Value) -> Result<Preset> {
+    Preset::named(value.text.trim()).ok_or_else(|| {
+        value.refuse(format!("there are no defaults \"{}\"", value.text), "Write scalable, postgres or distdb.")
+    })
 }
 
 fn io_backend(value: &Value) -> Result<IoBackend> {

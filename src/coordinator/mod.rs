@@ -96,7 +96,7 @@ pub struct Coordinator(Rc<Core>, Rc<key_value::KeyValueState>);
 
 impl Coordinator {
     /// Stores `--defaults`, or fails if others apply. Call it on the first core, before any core serves.
-    pub fn settle_defaults(&self, wanted: crate::catalog::Defaults, is_joining: bool) -> Boxed<'_, Result<()>> {
+    pub fn settle_defaults(&self, wanted: crate::catalog::Preset, is_joining: bool) -> Boxed<'_, Result<()>> {
         boxed(async move { jobs::defaults::settle(&self.0, wanted, is_joining).await })
     }
 

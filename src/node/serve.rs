@@ -377,7 +377,7 @@ impl Core {
             let change = Change::Set { name: "hot_spot_interval".into(), value: hot_spot_interval };
             Box::pin(self.shard.control().change_topology(change)).await?;
         }
-        if let Some(defaults) = self.config.defaults {
+        if let Some(defaults) = self.config.preset() {
             let is_joining = !self.config.token.is_empty();
             Box::pin(self.coordinator.settle_defaults(defaults, is_joining)).await?;
         }

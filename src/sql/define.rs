@@ -22,7 +22,7 @@ pub enum Define {
     CreateDatabase {
         name: String,
         owner: RoleId,
-        defaults: crate::catalog::Defaults,
+        defaults: crate::catalog::Preset,
         locale: Box<crate::catalog::Locale>,
     },
     DropDatabase {

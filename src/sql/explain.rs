@@ -11,6 +11,7 @@ mod exchange;
 mod outer_columns;
 mod render;
 mod shown;
+mod tablets;
 mod times;
 mod words;
 
@@ -21,6 +22,7 @@ use super::{
 use crate::base::ids::NodeId;
 use shown::Cursor;
 use std::collections::BTreeMap;
+pub use tablets::Routes;
 
 /// What is to be shown.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +31,8 @@ pub struct Options<'a> {
     pub costs: bool,
     /// In JSON, the result columns that an outer join may fill with NULLs.
     pub verbose: bool,
+    /// For the number of tablets that each exchange asks.
+    pub routes: Option<Routes<'a>>,
     /// What happened.
     pub measured: Option<&'a Measurements>,
     pub subplans: Option<&'a SubplanMeasurements>,
@@ -46,7 +50,7 @@ pub struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn subplan_cursor(&self, number: usize) -> Cursor<'a> {
-        Cursor::new(self.subplans.and_then(|subplans| subplans.get(&number)))
+        Cursor::new(self.subplans.and_then(|subplans| subplans.get(&number)), self.routes)
     }
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [text-search] [locks] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -279,6 +279,22 @@ def fill_recent(node: Node) -> list[str]:
             "SELECT has_table_privilege('staff', 'seats', 'MAINTAIN')"]
 
 
+def fill_index_keyspaces(node: Node) -> list[str]:
+    """What the feature index_keyspaces stores, with bounds between equal values and entries that have moved."""
+    node.sql("""
+        CREATE TABLE posts (id int PRIMARY KEY, author int, slug text UNIQUE WITH (placement = 'global'),
+            rank int UNIQUE WITH (placement = 'global') DEFERRABLE);
+        CREATE INDEX posts_author ON posts (author DESC) WITH (placement = 'global');
+        INSERT INTO posts SELECT n, n % 7, 's' || n, n FROM generate_series(1, 200) n;""")
+    for index in ["posts_author", "posts_slug_key", "posts_rank_key"]:
+        node.action("split_partition", table=index, pid=0)
+    node.sql("UPDATE posts SET author = 6 - author, rank = rank + 1")
+    return ["SELECT id, slug FROM posts WHERE author = 3 ORDER BY id",
+            "SELECT id FROM posts WHERE rank > 95 ORDER BY rank LIMIT 10",
+            "INSERT INTO posts VALUES (0, 0, 's1'), (-1, 0, 's99') ON CONFLICT (slug) DO NOTHING RETURNING id",
+            "SELECT table_name, lower FROM system.partitions WHERE table_name LIKE 'posts_%' AND pid > 0 ORDER BY 1"]
+
+
 def fill_history(node: Node) -> list[str]:
     """The time map of the feature history_reads. Its samples expire only while a node runs."""
     node.sql(f"CREATE TABLE kept ({COLUMNS}); {rows('kept', 1, 50)} CREATE TABLE gone AS SELECT * FROM kept;")
@@ -357,6 +373,27 @@ def fill_policies(node: Node) -> list[str]:
             # Without the grantor, which is shown as the session's user while no password is set.
             "SELECT attname, replace(attacl::text, '/' || current_user, '') FROM pg_attribute"
             + " WHERE attrelid = 'notes'::regclass AND attacl IS NOT NULL ORDER BY 1"]
+
+
+def fill_scalable(node: Node) -> list[str]:
+    """What the feature auto_partitioning stores. A lock keeps a change of partitioning from ending."""
+    subprocess.run([node.process.args[0], "setting", "set", "auto-split-bytes", "1KiB", "--http-port", str(node.http)], check=True)
+    node.sql(f"CREATE TABLE sampled (id int, part int, name text); {rows('sampled', 1, 600)} CREATE TABLE keyless AS TABLE sampled;")
+    node.sql("ALTER TABLE sampled ADD PRIMARY KEY (part, id), ADD UNIQUE (id)")
+    for setting in [["auto-split-ops", "1000"], ["hot-spot-interval", "1"]]:
+        subprocess.run([node.process.args[0], "setting", "set", *setting, "--http-port", str(node.http)], check=True)
+    node.sql("CREATE INDEX converted ON sampled (name); ANALYZE sampled")
+    for _ in range(40):
+        node.sql("SELECT id FROM sampled WHERE name = 'none';" * 10 + "SELECT pg_sleep(0.2)")
+    assert node.sql("SELECT state FROM system.index_conversions") == ["global"]
+    node.sql(f"CREATE TABLE changing ({COLUMNS}, UNIQUE (id)) WITH (partitioning = 'hash'); {rows('changing', 1, 100)}")
+    node.leave_open("LOCK changing IN ACCESS SHARE MODE;")
+    statements = ["-c", "SET statement_timeout = '5s'", "-c", "ALTER TABLE changing SET (partitioning = 'auto')"]
+    subprocess.run([*node.psql, *statements], stderr=subprocess.DEVNULL, check=False)
+    return ["SELECT table_name, partitioning, partitions > 1 FROM system.tables WHERE table_name IN ('sampled', 'keyless') ORDER BY 1",
+            *(f"SELECT count(*), sum(id), (SELECT name FROM {table} WHERE id = 77) FROM {table}" for table in ["sampled", "keyless", "changing"]),
+            "SELECT index_name, state, reason FROM system.index_conversions",
+            "CREATE TABLE fresh (id int PRIMARY KEY); SELECT partitioning FROM system.tables WHERE table_name = 'fresh'; DROP TABLE fresh"]
 
 
 def fill_locks(node: Node) -> list[str]:
@@ -439,7 +476,7 @@ def format_of(folder):
 
 def start(binary, folder, kind):
     if kind not in ("cluster", "zones", "shrunk", "ingested", "conflicts", "integrity", "replication", "rebuilt"):
-        defaults = ["--defaults", "postgres"] if kind == "defaults" else []
+        defaults = {"defaults": ["--defaults", "postgres"], "scalable": ["--defaults", "scalable"]}.get(kind, [])
         return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT), *defaults])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
@@ -473,9 +510,9 @@ def make(binary, kind):
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "gin": fill_gin, "empty-gin": fill_empty_gin, "old-keys": fill_old_keys, "old-patterns": fill_old_patterns,
                        "corrected-keys": fill_corrected_keys,
-                       "defaults": fill_defaults, "byte-keys": fill_byte_keys,
+                       "defaults": fill_defaults, "scalable": fill_scalable, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
-                       "recent": fill_recent,
+                       "recent": fill_recent, "index-keyspaces": fill_index_keyspaces,
                        "text-search": fill_text_search,
                        "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
@@ -498,7 +535,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "corrected-keys", "definitions", "policies", "defaults", "text-search", "locks", "replication", "rebuilt"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "replication", "rebuilt"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

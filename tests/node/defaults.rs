@@ -50,7 +50,7 @@ fn the_first_start_chooses_and_a_later_one_cannot_differ() {
 #[test]
 fn databases_that_are_in_use_keep_their_defaults() {
     let folder = Folder::new();
-    assert!(folder.start_with(&["--defaults", "mysql"]).err().unwrap().contains("Write postgres or distdb"));
+    assert!(folder.start_with(&["--defaults", "mysql"]).err().unwrap().contains("Write scalable, postgres or distdb"));
     let node = folder.start();
     ask(&node, "distdb", "CREATE TABLE t (name text)");
     node.kill();
@@ -99,6 +99,30 @@ fn the_usual_locales_are_shown_and_honoured() {
     for (number, (options, expected)) in cases.into_iter().enumerate() {
         ask(&node, "distdb", &format!("CREATE DATABASE d{number} {options}"));
         assert_eq!(ask(&node, &format!("d{number}"), shown), expected, "{options}");
+    }
+}
+
+#[test]
+fn scalable_is_stored_and_a_dump_keeps_each_partitioning() {
+    let folder = Folder::new();
+    folder.start_with(&["--defaults", "scalable"]).unwrap().kill();
+    let refused = folder.start_with(&["--defaults", "postgres"]).err().unwrap();
+    assert!(refused.contains("were set up with the defaults scalable"), "{refused}");
+    let node = folder.start();
+    assert_eq!(ask(&node, "distdb", BEHAVIOUR), LIKE_POSTGRES);
+    let schema = "CREATE TABLE a (k int PRIMARY KEY); CREATE TABLE b (k int) WITH (partitioning = 'hash');
+        CREATE MATERIALIZED VIEW c AS SELECT * FROM a";
+    ask(&node, "distdb", schema);
+    let dump = distdb(&["dump", &url(&node)], b"");
+    assert!(dump.status == 0 && dump.err.contains("DEFAULTS scalable"), "{}", dump.err);
+    for defaults in ["scalable", "distdb"] {
+        let copy = format!("copy_{defaults}");
+        ask(&node, "distdb", &format!("CREATE DATABASE {copy} DEFAULTS {defaults}"));
+        let restored =
+            distdb(&["sql", &format!("postgresql://127.0.0.1:{}/{copy}", node.pg_port)], dump.out.as_bytes());
+        assert_eq!(restored.status, 0, "{}", restored.err);
+        let methods = "SELECT partitioning FROM system.tables WHERE schema_name = 'public' ORDER BY table_name";
+        assert_eq!(ask(&node, &copy, methods), "auto|hash|auto");
     }
 }
 

@@ -112,6 +112,10 @@ fn exercise(name: &str) {
             let modes = "SELECT replication FROM system.tables WHERE table_name LIKE 'to%' ORDER BY table_name";
             crate::partitions::eventually("the end of the stored jobs", || rows(first, modes) == ["multi", "raft"]);
         }
+        if name.contains("scalable") {
+            let method = "SELECT partitioning FROM system.tables WHERE table_name = 'changing'";
+            crate::partitions::eventually("the end of the stored job", || rows(first, method) == ["auto"]);
+        }
         if is_restart {
             assert_eq!(rows(first, "SELECT * FROM added; DROP TABLE added"), ["1"], "{name}");
         }

@@ -38,6 +38,43 @@ impl Defaults {
     }
 }
 
+/// A value of `--defaults`, or of the option of CREATE DATABASE. Released programs may match [`Defaults`] exhaustively, so that
+/// cannot get a variant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Preset {
+    #[default]
+    Distdb,
+    Postgres,
+    /// PostgreSQL's defaults, and `partitioning = 'auto'` for new Raft tables.
+    Scalable,
+}
+
+impl Preset {
+    /// The one that a database or a configuration describes.
+    pub fn of(defaults: Defaults, is_scalable: bool) -> Preset {
+        match defaults {
+            Defaults::Distdb => Preset::Distdb,
+            Defaults::Postgres if is_scalable => Preset::Scalable,
+            Defaults::Postgres => Preset::Postgres,
+        }
+    }
+
+    /// What it says apart from partitioning.
+    pub fn defaults(self) -> Defaults {
+        if self == Preset::Distdb { Defaults::Distdb } else { Defaults::Postgres }
+    }
+
+    /// As users write it.
+    pub fn name(self) -> &'static str {
+        if self == Preset::Scalable { "scalable" } else { self.defaults().name() }
+    }
+
+    /// The inverse of [`Preset::name`], in any case.
+    pub fn named(name: &str) -> Option<Preset> {
+        [Preset::Distdb, Preset::Postgres, Preset::Scalable].into_iter().find(|it| it.name().eq_ignore_ascii_case(name))
+    }
+}
+
 /// Whose names of locales apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Provider {
@@ -82,14 +119,20 @@ pub struct Locale {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DefaultsRow {
     /// What `--defaults` has said.
-    pub chosen: Option<Defaults>,
+    pub chosen: Option<Preset>,
 }
 
 impl Database {
     /// This database with other defaults and another locale.
-    pub fn with_locale(self, defaults: Defaults, locale: Locale) -> Database {
+    pub fn with_locale(self, preset: Preset, locale: Locale) -> Database {
         let is_c = locale.provider == Provider::Libc && locale.rules == TextRules::default();
-        Database { defaults, locale: Some(locale).filter(|_| !is_c), ..self }
+        let (defaults, is_scalable) = (preset.defaults(), preset == Preset::Scalable);
+        Database { defaults, is_scalable, locale: Some(locale).filter(|_| !is_c), ..self }
+    }
+
+    /// Its option `DEFAULTS`.
+    pub fn preset(&self) -> Preset {
+        Preset::of(self.defaults, self.is_scalable)
     }
 
     /// Whether it has the defaults and the locale that every database had in the first releases.
@@ -109,16 +152,17 @@ impl Database {
 }
 
 /// What `--defaults` has said, if it was ever stored.
-pub fn chosen(catalog: &Catalog) -> Option<Defaults> {
+pub fn chosen(catalog: &Catalog) -> Option<Preset> {
     catalog.defaults_row?.chosen
 }
 
 /// Gives all databases, and those to come, these defaults. The caller has checked that nothing depends on their locales.
-pub fn choose(catalog: &mut Catalog, defaults: Defaults) {
+pub fn choose(catalog: &mut Catalog, preset: Preset) {
     for database in Vec::from_iter(catalog.databases().map(|it| Database::clone(it))) {
-        catalog.put_database(database.with_locale(defaults, defaults.locale()));
+        catalog.put_database(database.with_locale(preset, preset.defaults().locale()));
     }
-    catalog.defaults_row = Some(DefaultsRow { chosen: Some(defaults) });
+    catalog.defaults_row = Some(DefaultsRow { chosen: Some(preset) });
+    catalog.has_auto_partitioning |= preset == Preset::Scalable;
 }
 
 /// Whether builds without `Feature::PostgresDefaults` refuse a catalog.

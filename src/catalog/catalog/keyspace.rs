@@ -73,6 +73,8 @@ pub enum Partitioning {
     Range {
         bounds: Vec<Vec<u8>>,
     },
+    /// Ranges whose bounds the cluster chooses, or the default hash partitions if the table has no key for ranges.
+    Auto,
 }
 
 /// The options of a new table that select its keyspace.
@@ -182,6 +184,21 @@ impl Keyspace {
         Keyspace::new(id, name.into(), Replication::default(), partitioner, partitions.collect())
     }
 
+    /// The name of a range keyspace whose bounds the cluster chooses.
+    pub const AUTO: &'static str = "auto";
+    /// The name of a hash keyspace whose tables have left the number of partitions to the cluster. Earlier releases did not record that.
+    pub const FOLLOWS_CORES: &'static str = "hash by cores";
+
+    /// Whether the cluster chooses its bounds. It then has the rows of one table, or the entries of one index.
+    pub fn is_auto(&self) -> bool {
+        self.name == Keyspace::AUTO
+    }
+
+    /// Whether it is also in one piece. Dealing leaves such keyspaces together, so that their transactions commit in one phase.
+    pub fn is_unsplit_auto(&self) -> bool {
+        self.partitions.len() == 1 && self.is_auto()
+    }
+
     /// The same keyspace with changed partitions.
     pub fn edited(&self, edit: impl FnOnce(&mut Vec<Partition>)) -> Keyspace {
         let mut partitions = self.partitions.clone();
@@ -229,9 +246,12 @@ impl Keyspace {
         self.partitions[self.pid_at(position)].tablet
     }
 
-    /// The tablet that has a row or index entry of one of its tables.
+    /// The tablet that has a row or index entry that lies in this keyspace.
     #[inline]
     pub fn tablet_of_key(&self, table: &Table, user_key: &[u8]) -> Option<TabletId> {
+        debug_assert!(
+            crate::base::key::split(user_key).and_then(|it| table.own_keyspace_of(it.1)).is_none_or(|id| id == self.id)
+        );
         self.partitioner.position_of_key(table, user_key).map(|position| self.tablet_at(&position))
     }
 

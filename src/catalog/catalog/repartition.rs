@@ -147,6 +147,7 @@ pub fn halve_tablet(catalog: &Catalog, source: TabletId, target: TabletId) -> Ve
             let middle = keyspace.partitioner().midpoint(&keyspace.partitions()[pid].start, keyspace.end_of(pid))?;
             Some(keyspace.split_at(middle, target))
         }
+        [_] if keyspace.is_unsplit_auto() => None,
         // Tables with declared partitions keep their number: every second one moves as it is.
         [pid] => {
             moves_single = !moves_single;

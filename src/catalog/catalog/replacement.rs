@@ -1,10 +1,10 @@
-//! The state of `ALTER TABLE … SET (replication = …)` in the catalog.
+//! The state of `ALTER TABLE … SET (replication = …)` or `SET (partitioning = …)` in the catalog.
 //!
 //! The statement adds a *replacement*: a hidden table with the new options, in a keyspace and a storage of its own. A job fills it
 //! (`coordinator/jobs/replication`), and one commit gives its keyspace and storage to the table. The table's descriptor does not
 //! change before that, so removing the replacement cancels the job, and a backup has no trace of it.
 
-use super::{Catalog, FIRST_USER_OID, Relation, SQL_KEYSPACE, Table, TableStatistics, salting::NO_SCHEMA};
+use super::{Catalog, Relation, SQL_KEYSPACE, Table, TableStatistics, rebase, salting::NO_SCHEMA};
 use crate::{
     base::{
         ids::{KeyspaceId, NodeId, Seat, TableId, TabletId},
@@ -27,6 +27,9 @@ pub struct ReplicationChange {
     /// Set when the job has given up. The replacement then has no rows, and stays until the table's next change of replication.
     pub refusal: Option<Refusal>,
     pub checkpoint: Option<Checkpoint>,
+    /// The statement has declared a partitioning, so the table's bounds do not carry over. Needs the feature `auto_partitioning`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repartitions: bool,
 }
 
 /// Where the copy goes on after its node has restarted, or on another node.
@@ -103,13 +106,14 @@ pub fn oldest_checkpoint(catalog: &Catalog) -> Option<Timestamp> {
     pending(catalog).filter_map(|it| Some(it.change.checkpoint.as_ref()?.snapshot)).min()
 }
 
-/// Whether a job reads a table of this keyspace. A move of its partitions would make that job start over.
+/// Whether a job reads a table or index of this keyspace. A move of its partitions would make that job start over.
 pub fn is_copied_from(catalog: &Catalog, keyspace: KeyspaceId) -> bool {
-    pending(catalog).any(|it| catalog.table(it.change.table).is_some_and(|table| table.keyspace == keyspace))
+    pending(catalog)
+        .any(|it| catalog.table(it.change.table).is_some_and(|table| table.keyspaces().any(|id| id == keyspace)))
 }
 
-/// Whether the change of the catalog that followed this descriptor has switched the table's replication. Nothing else gives it
-/// another keyspace. A further switch may bring it back to the old one, so later readers ask `RetiredStorage::was_copied`.
+/// Whether the change of the catalog that followed this descriptor has switched the table's replication. Nothing else gives a table
+/// without Raft another keyspace. A further switch may bring it back to the old one, so later readers ask `RetiredStorage::was_copied`.
 pub fn has_switched(catalog: &Catalog, old: &Table) -> bool {
     catalog.table(old.id).is_some_and(|new| new.keyspace != old.keyspace)
 }
@@ -117,7 +121,9 @@ pub fn has_switched(catalog: &Catalog, old: &Table) -> bool {
 /// Adds the replacement `id` for a table that is to get the definition `changed`, or empties it by giving it a new storage.
 pub fn stage(catalog: &mut Catalog, id: TableId, changed: &Table, runner: NodeId) {
     let name = format!("replacement_{id}");
-    let change = ReplicationChange { table: changed.id, runner, obstacle: None, refusal: None, checkpoint: None };
+    let repartitions = catalog.table(id).and_then(|old| old.replaces.as_ref()).is_some_and(|it| it.repartitions);
+    let change =
+        ReplicationChange { table: changed.id, runner, obstacle: None, refusal: None, checkpoint: None, repartitions };
     let mut hidden = Table {
         id,
         schema: NO_SCHEMA,
@@ -175,16 +181,16 @@ pub fn discard(catalog: &mut Catalog, table: TableId) {
 }
 
 /// Gives the table `old` the definition `changed`, with the rows of its replacement.
-pub fn switch(catalog: &mut Catalog, old: &Table, changed: Table, hidden: &Table) {
+pub fn switch(catalog: &mut Catalog, old: &Table, mut changed: Table, hidden: &Table) {
     let (storage, version) = (hidden.storage, catalog.version() + 1);
     if let Some(statistics) = catalog.statistics(old).cloned() {
         catalog.put_statistics(TableStatistics { storage, version, ..TableStatistics::clone(&statistics) });
     }
+    changed.is_auto = hidden.is_auto;
+    changed.indexes.iter_mut().for_each(|index| index.keyspace = hidden.own_keyspace_of(index.id));
     catalog.put_table(Table { keyspace: hidden.keyspace, storage, version: old.version + 1, ..changed });
     catalog.remove_table(hidden.id);
-    if old.keyspace.0 >= FIRST_USER_OID && catalog.keyspace_tables.get(&old.keyspace).is_none() {
-        catalog.remove_keyspace(old.keyspace);
-    }
+    rebase::remove_if_unused(catalog, old.keyspaces().collect());
 }
 
 #[cfg(test)]

@@ -40,6 +40,10 @@ enum Kind {
     Comments = 11,
     /// One row, with the feature `postgres_defaults`.
     Defaults = 18,
+    /// One empty row while any index has its own keyspace. Builds that would misplace its entries refuse the row.
+    IndexKeyspaces = 21,
+    /// One empty row, which builds without the feature `auto_partitioning` refuse.
+    AutoPartitioning = 28,
 }
 
 /// Every key of the stored catalog starts with these bytes.
@@ -68,6 +72,13 @@ pub fn differences(old: Option<&Catalog>, new: &Catalog) -> Result<Vec<(Vec<u8>,
     }
     if old.defaults_row != new.defaults_row {
         rows.push((row_key(Kind::Defaults, 0), new.defaults_row.as_ref().map(encode).transpose()?));
+    }
+    if old.has_auto_partitioning != new.has_auto_partitioning {
+        rows.push((row_key(Kind::AutoPartitioning, 0), new.has_auto_partitioning.then(|| encode(&())).transpose()?));
+    }
+    let is_marked = super::index_keyspace::is_marked(new);
+    if super::index_keyspace::is_marked(old) != is_marked {
+        rows.push((row_key(Kind::IndexKeyspaces, 0), is_marked.then(|| encode(&())).transpose()?));
     }
     if old.records != new.records {
         rows.push((row_key(Kind::Records, 0), new.records.as_deref().map(encode).transpose()?));
@@ -122,10 +133,12 @@ fn remove_row(catalog: &mut Catalog, kind: u8, id: u32) -> Result<()> {
         kind if kind == Kind::Table as u8 => catalog.relinked(id, |catalog| catalog.forget_table(TableId(id))),
         kind if kind == Kind::Statistics as u8 => _ = catalog.statistics.remove(&TableId(id)),
         kind if kind == Kind::Records as u8 => catalog.records = None,
+        kind if kind == Kind::IndexKeyspaces as u8 => {}
         kind if kind == Kind::Defaults as u8 => catalog.defaults_row = None,
         kind if kind == Kind::Role as u8 => catalog.roles.forget(RoleId(id)),
         kind if kind == Kind::Security as u8 => _ = catalog.security.remove(&id),
         kind if kind == Kind::ApplicationSql as u8 => catalog.has_application_sql = false,
+        kind if kind == Kind::AutoPartitioning as u8 => catalog.has_auto_partitioning = false,
         kind if kind == Kind::Object as u8 => catalog.relinked(id, |catalog| catalog.forget_entry(id)),
         kind if kind == Kind::Comments as u8 => _ = comments.remove(&id),
         other => return Err(Error::corrupt(format!("catalog row of unknown kind {other}"))),
@@ -144,9 +157,11 @@ fn put_row(catalog: &mut Catalog, kind: u8, value: &[u8]) -> Result<()> {
         kind if kind == Kind::Statistics as u8 => catalog.put_statistics(decode::<TableStatistics>(value)?),
         kind if kind == Kind::Records as u8 => catalog.records = Some(Arc::new(decode(value)?)),
         kind if kind == Kind::Defaults as u8 => catalog.defaults_row = Some(decode(value)?),
+        kind if kind == Kind::IndexKeyspaces as u8 => {}
         kind if kind == Kind::Role as u8 => catalog.roles.put(decode(value)?),
         kind if kind == Kind::Security as u8 => catalog.put_security(decode(value)?),
         kind if kind == Kind::ApplicationSql as u8 => catalog.has_application_sql = true,
+        kind if kind == Kind::AutoPartitioning as u8 => catalog.has_auto_partitioning = true,
         kind if kind == Kind::Object as u8 => catalog.put_entry(decode(value)?),
         kind if kind == Kind::Comments as u8 => {
             let comments: super::objects::Comments = decode(value)?;

@@ -133,6 +133,12 @@ pub(super) fn require_features(kv: &Kv, backup: &Catalog) -> Result<()> {
     if catalog::recorded::needs_recent_sql(backup) {
         kv.router().require_feature(Feature::RecentSql)?;
     }
+    if catalog::auto::is_marked(backup) {
+        kv.router().require_feature(Feature::AutoPartitioning)?;
+    }
+    if catalog::index_keyspace::is_marked(backup) {
+        kv.router().require_feature(Feature::IndexKeyspaces)?;
+    }
     if backup.needs_row_security() {
         kv.router().require_feature(Feature::RowSecurity)?;
     }
@@ -183,6 +189,9 @@ pub(super) fn prepare_target(
     if crate::catalog::defaults::is_marked(backup) {
         crate::catalog::defaults::mark(catalog);
     }
+    if catalog::auto::is_marked(backup) {
+        catalog::auto::mark(catalog);
+    }
     if kv.control().clock_may_lag() {
         catalog.raise_clock_floor(floor_millis);
     } else {
@@ -221,7 +230,8 @@ async fn write(kv: &Kv, restore: StorageId, table: TableId, index: IndexId, rows
     }
     let catalog = kv.router().catalog();
     let table = catalog.staged_table(restore, table)?;
-    let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table has no keyspace"))?;
+    let keyspace =
+        catalog.keyspace(table.keyspace_of(index)).ok_or_else(|| Error::internal("a table has no keyspace"))?;
     let mut by_tablet: BTreeMap<TabletId, Vec<KeyValue>> = BTreeMap::new();
     for row in backup_rows(rows) {
         let row = row?;

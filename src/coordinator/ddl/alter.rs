@@ -79,8 +79,8 @@ async fn dispatch(execution: &mut Execution<'_>, id: TableId, action: &AlterTabl
         A::SetParameters { set, reset } => {
             annotate_table(execution, id, |table| change_parameters(&mut table.parameters, set, reset))
         }
-        A::SetReplication { replication: new, multi } => {
-            replication::start(execution, table, *new, multi.as_ref()).await
+        A::SetReplication { replication: new, multi, partitioning } => {
+            replication::start(execution, table, *new, multi.as_ref(), partitioning.as_ref()).await
         }
         A::SetUnlogged(_) if table.kind == TableKind::Temporary => {
             let message = format!("cannot change logged status of table \"{}\" because it is temporary", table.name);

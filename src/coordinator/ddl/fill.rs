@@ -5,19 +5,22 @@
 
 use super::{
     edit::{bound, change_table, current_table, new_storage},
+    keyspace,
     restricted::Restriction,
+    sample,
 };
 pub use crate::coordinator::state::transaction::replica_constraints::contains_nulls;
 use crate::{
     base::{
         batch::{Batch, Column},
+        boxed::boxed,
         ids::{IndexId, RoleId},
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
         write::{Write, WriteKind},
     },
-    catalog::{Catalog, Object, Table},
+    catalog::{Catalog, Object, Table, auto},
     coordinator::execution::{
         Execution,
         query::gather::{Place, Query},
@@ -32,7 +35,7 @@ use crate::{
         modify::Layout,
         plan::{
             Gather, Node, Scan, SortKey, Targets,
-            expressions::{RoutineCalls, column, is_volatile},
+            expressions::{RoutineCalls, column, is_volatile, needs_coordinator},
         },
     },
     storage::reserve::ReserveUse,
@@ -78,6 +81,11 @@ impl RowMaker {
     /// Whether it evaluates any expression.
     fn computes(&self) -> bool {
         !self.assignments.is_empty() || !self.index_values.is_empty()
+    }
+
+    /// Whether making a row twice has no effect, and gives the same row.
+    pub(super) fn is_repeatable(&self) -> bool {
+        !self.assignments.iter().any(|(_, value)| is_volatile(value) || needs_coordinator(value))
     }
 
     /// For a scan of only these stored positions. The other columns are NULL.
@@ -162,12 +170,17 @@ pub async fn rewrite(execution: &mut Execution<'_>, old: &Arc<Table>, assignment
             .with_detail("It changes a key or a type, or adds a default that is long or differs from row to row.")
             .with_hint("Add a column without a default, then set the default and fill the column with UPDATE."));
     }
+    let keyspace = keyspace::for_rewrite(execution, old, &assignments).await?;
     let storage = new_storage(execution, old.id).await?;
-    let new = change_table(execution, old.id, |table| table.storage = storage)?;
+    let new = change_table(execution, old.id, |table| (table.storage, table.keyspace) = (storage, keyspace))?;
     each_row(execution, (old, &new), assignments).await.map_err(|error| match error.column() {
         Some(column) if error.state() == SqlState::NOT_NULL_VIOLATION => contains_nulls(&new, column),
         _ => could_not_create(error),
-    })
+    })?;
+    if keyspace != old.keyspace {
+        auto::release(execution.connection.catalog_mut()?, old.keyspace);
+    }
+    Ok(())
 }
 
 /// Evaluates a new generated column for the rows of a multi-leader table, only to raise the errors that a rewrite would.
@@ -202,7 +215,8 @@ pub async fn follow_lost_key(execution: &mut Execution<'_>, old: &Arc<Table>) ->
 /// Whether PARTITION BY or range partitioning names columns of the primary key.
 pub fn has_declared_partition_key(catalog: &Catalog, table: &Table) -> bool {
     table.partition_columns.is_some()
-        || catalog.keyspace(table.keyspace).is_some_and(|keyspace| keyspace.partitioner().is_ordered())
+        || !table.is_auto
+            && catalog.keyspace(table.keyspace).is_some_and(|keyspace| keyspace.partitioner().is_ordered())
 }
 
 /// 42P16 for a change of what the rows are placed by.
@@ -240,6 +254,7 @@ async fn each_row(
         scan.columns.retain(|position| stored.contains(position));
         maker.narrow(into, &scan.columns);
     }
+    boxed(sample::cut(execution, (&scan, into), &maker)).await?;
     // The table is fenced: its version needs no check.
     let mut loader = Loader::new(execution.connection.catalog(), Vec::new());
     match load_each(execution, (scan, into), &maker, &mut loader).await {
@@ -256,7 +271,8 @@ async fn load_each(
 ) -> Result<()> {
     let (catalog, core) = (execution.connection.catalog(), execution.connection.core.clone());
     let (layout, is_rewrite) = (layout(&catalog, into)?, scan.table.storage != into.storage);
-    let mut encoder = catalog.keyspace(into.keyspace).and_then(|keyspace| BatchEncoder::new(into, keyspace));
+    let encoder = catalog.keyspace(into.keyspace).and_then(|keyspace| BatchEncoder::new(into, keyspace));
+    let mut encoder = encoder.and_then(|encoder| encoder.with_index_keyspaces(&catalog));
     let mut query = scan_at(execution, scan, Rc::new(core.shard.begin_snapshot()))?;
     let cancel = execution.connection.cancel.clone();
     while let Some(batch) = cancel.race(query.next(&core)).await? {
@@ -290,7 +306,7 @@ async fn load_each(
 }
 
 /// The index entries of the row that is stored at `key`, or all writes of a new row.
-fn writes_of(layout: &Layout<'_>, key: Option<&[u8]>, values: &[Value], row_id: i64) -> Result<Vec<Write>> {
+pub(super) fn writes_of(layout: &Layout<'_>, key: Option<&[u8]>, values: &[Value], row_id: i64) -> Result<Vec<Write>> {
     let Some(key) = key else { return layout.insert(values, row_id) };
     let mut writes = Vec::new();
     layout.index_entries(key, values, |key, kind| writes.push(Write { key, kind })).map(|()| writes)
@@ -316,7 +332,7 @@ pub fn scan_table(execution: &mut Execution<'_>, table: &Arc<Table>) -> Result<Q
     scan_at(execution, all_rows(table), snapshot)
 }
 
-fn all_rows(table: &Arc<Table>) -> Scan {
+pub(super) fn all_rows(table: &Arc<Table>) -> Scan {
     Scan::whole(table.clone(), table.live_columns().map(|(position, _)| position).collect(), true)
 }
 
@@ -344,7 +360,11 @@ pub fn scan_at(execution: &mut Execution<'_>, scan: Scan, snapshot: Rc<Snapshot>
         schema: None,
         expected: Expected::Nothing,
     };
-    let context = execution.context(Vec::new());
+    let mut context = execution.context(Vec::new());
+    if !context.new_keyspaces.is_empty() {
+        // They travel with each fragment, and the transaction may have created thousands of `auto` tables.
+        Arc::make_mut(&mut context).new_keyspaces.retain(|new| table.keyspaces().any(|own| own == new.id));
+    }
     let catalog = execution.connection.catalog();
     let place = Place::of(execution.connection, &catalog);
     let mut query = Query::new(&gather, context, view, Some(snapshot), place, None)?;

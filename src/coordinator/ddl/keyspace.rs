@@ -1,22 +1,27 @@
-//! Finds or makes the keyspace of a new table.
+//! Finds or makes the keyspace of a new table, or of one that is rewritten.
 
 use crate::{
-    base::ids::{KeyspaceId, TabletId},
+    base::{
+        boxed::boxed,
+        features::Feature,
+        ids::{KeyspaceId, TabletId},
+    },
     catalog::{
         Catalog, Keyspace, Partition, Partitioner, Partitioning, Placement, ReplicationMode, SQL_KEYSPACE,
-        SQL_PARTITIONS_PER_SHARD, Table,
+        SQL_PARTITIONS_PER_SHARD, Table, auto, replacement,
     },
     cluster::Topology,
     coordinator::{
         execution::Execution,
         jobs::{
+            home,
             lost_tablets::has_lost_partitions,
             placement::{claim_pool, pool_for},
             spread,
         },
     },
     error::Result,
-    sql::{define::CreateTable, syntax::table_change::AlterTable},
+    sql::{define::CreateTable, expr::Expr, syntax::table_change::AlterTable},
 };
 
 /// Partitions that a hashed namespace begins with.
@@ -28,6 +33,12 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
     let is_namespace =
         execution.connection.catalog().namespace_schema() == Some(table.schema) && table.namespace_type().is_some();
     let mut placement = placement.clone();
+    if placement.partitioning == Partitioning::Auto {
+        require_auto_partitioning(execution)?;
+        if !auto::has_range_key(table) {
+            placement.partitioning = Partitioning::Hash { partitions: None };
+        }
+    }
     if is_namespace && let Partitioning::Hash { partitions } = &mut placement.partitioning {
         partitions.get_or_insert(NAMESPACE_PARTITIONS);
     }
@@ -41,6 +52,9 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
     let pool = pool_for(&core.shard.control().topology(), &placement.replication, is_ring);
     let topology = cancel.race(Box::pin(claim_pool(&core, pool))).await?;
     let catalog = execution.connection.catalog_mut()?;
+    if placement.partitioning == Partitioning::Auto {
+        return home::add_keyspace(catalog, &topology, table, placement.replication, Vec::new());
+    }
     let bounds = create(KeyspaceId(catalog.next_oid()), &placement, &topology);
     let mut keyspace = spread::placed(catalog, &topology, &bounds)?;
     if is_namespace {
@@ -52,6 +66,37 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
     let id = keyspace.id;
     catalog.put_keyspace(keyspace);
     Ok(id)
+}
+
+/// Fails unless all nodes have the feature `auto_partitioning`, and makes older builds refuse the catalog.
+pub fn require_auto_partitioning(execution: &mut Execution<'_>) -> Result<()> {
+    execution.connection.core.shard.router().require_feature(Feature::AutoPartitioning)?;
+    auto::mark(execution.connection.catalog_mut()?);
+    Ok(())
+}
+
+/// The keyspace for the rewritten rows of a table that was `old`. An `auto` table leaves its bounds behind if its keys change.
+pub async fn for_rewrite(
+    execution: &mut Execution<'_>,
+    old: &Table,
+    assignments: &[(usize, Expr)],
+) -> Result<KeyspaceId> {
+    let (catalog, new) = (execution.connection.catalog(), super::edit::current_table(execution, old.id)?);
+    let is_assigned = |key: usize| assignments.iter().any(|(position, _)| *position == key);
+    if old.partition_positions().eq(new.partition_positions()) && !new.partition_positions().any(is_assigned) {
+        return Ok(new.keyspace);
+    }
+    // The job has chosen its keyspace for the old key.
+    if replacement::pending_for(&catalog, new.id).is_some_and(|job| job.hidden.is_auto || job.change.repartitions) {
+        return Err(super::replication::in_progress(&new));
+    }
+    match catalog.keyspace(new.keyspace) {
+        Some(keyspace) if new.is_auto && (keyspace.is_auto() || auto::has_range_key(&new)) => {
+            let placement = Placement { partitioning: Partitioning::Auto, replication: keyspace.replication };
+            boxed(for_table(execution, &new, &placement)).await
+        }
+        _ => Ok(new.keyspace),
+    }
 }
 
 /// The keyspace of the first leader-follower table with equal options that a new one references. Sharing it keeps their transactions
@@ -84,9 +129,10 @@ fn create(id: KeyspaceId, placement: &Placement, topology: &Topology) -> Keyspac
             (partitioner.clone(), partitioner.equal_intervals(count))
         }
         Partitioning::Range { bounds } => (Partitioner::Range, [&[Vec::new()], &bounds[..]].concat()),
+        Partitioning::Auto => (Partitioner::Range, Vec::new()),
     };
     let is_undeclared = placement.partitioning == Partitioning::Hash { partitions: None };
-    let name = if is_undeclared { spread::FOLLOWS_CORES } else { partitioner.name() };
+    let name = if is_undeclared { Keyspace::FOLLOWS_CORES } else { partitioner.name() };
     let partitions = starts.into_iter().map(|start| Partition::new(start, TabletId::default()));
     Keyspace::new(id, name.into(), placement.replication, partitioner, partitions.collect())
 }

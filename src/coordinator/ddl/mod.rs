@@ -19,16 +19,19 @@ mod edit;
 pub(crate) mod fill;
 pub(crate) mod from_query;
 mod index;
+pub(crate) mod index_placement;
 mod keyspace;
 mod leader_zone;
 pub(crate) mod like;
 mod lock;
 mod not_null;
 mod older_definitions;
+mod paused_lock;
 mod quorums;
 mod replication;
 mod restricted;
 pub(crate) mod retype;
+mod sample;
 mod schema;
 pub(crate) mod sequence;
 mod table;
@@ -92,7 +95,9 @@ async fn attempt(
             truncate(execution, tables, *cascaded, *restart_identity).await?
         }
         Define::Reindex(reindex) => index::reindex(execution, reindex).await?,
-        Define::AlterIndex { table, name, set, reset } => index::alter_index(execution, *table, name, (set, reset))?,
+        Define::AlterIndex { table, name, set, reset } => {
+            boxed(index_placement::alter_index(execution, *table, name, (set, reset))).await?
+        }
         Define::CreateIndex(create) => create_index(execution, create).await?,
         Define::AlterTable { table, actions } => alter_table(execution, *table, actions).await?,
         Define::AlterMissingTable { name } => {

@@ -1,26 +1,31 @@
-//! ALTER TABLE … SET of the options that decide a table's pool. The statement commits a job (`jobs/replication`) and waits for it.
+//! ALTER TABLE … SET of the options that decide a table's pool or partitioning. The statement commits a job (`jobs/replication`) and waits for it.
 
-use super::{concurrent, keyspace, quorums};
+use super::{
+    concurrent,
+    fill::{RowMaker, all_rows},
+    keyspace, quorums, sample,
+};
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         ids::{KeyspaceId, TableId},
         sqlstate::SqlState,
     },
     catalog::{
         Catalog, Keyspace, MultiOptions, Partitioner, Partitioning, Placement, Replication, ReplicationMode,
-        SQL_PARTITIONS_PER_SHARD, Table, replacement,
+        SQL_PARTITIONS_PER_SHARD, Table, auto, replacement,
     },
     cluster::Topology,
     coordinator::{
         execution::Execution,
-        jobs::{replication::definition, spread::follows_cores},
+        jobs::{home, replication::definition, spread::follows_cores},
     },
     error::{Effect, Error, Result},
 };
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-const STATEMENT: &str = "ALTER TABLE that changes replication";
+const STATEMENT: &str = "ALTER TABLE that changes replication or partitioning";
 /// Jobs in the whole cluster. Each holds some pages of rows in memory.
 const JOBS_MAX: usize = 16;
 /// How often the statement looks at its core's catalog, and after how many looks it asks for a newer one.
@@ -30,9 +35,10 @@ const POLLS_PER_REFRESH: u64 = 100;
 /// Adds the job to the transaction's catalog, unless the table has that very job.
 pub async fn start(
     execution: &mut Execution<'_>,
-    table: &Table,
+    table: &Arc<Table>,
     replication: Replication,
     multi: Option<&MultiOptions>,
+    declared: Option<&Partitioning>,
 ) -> Result<()> {
     let (core, catalog) = (execution.connection.core.clone(), execution.connection.catalog());
     core.shard.router().require_feature(Feature::ReplicationChanges)?;
@@ -44,7 +50,9 @@ pub async fn start(
         return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message).with_hint("Send it by itself."));
     }
     if let Some(running) = replacement::pending_for(&catalog, table.id) {
-        let is_same = replication_of(&catalog, running.hidden.id) == Some(replication);
+        let is_same = replication_of(&catalog, running.hidden.id) == Some(replication)
+            && running.change.repartitions == declared.is_some()
+            && declared.is_none_or(|wanted| auto::has_partitioning(&catalog, running.hidden, wanted));
         return if is_same && running.hidden.multi.as_ref() == multi { Ok(()) } else { Err(in_progress(table)) };
     }
     if replacement::pending(&catalog).count() >= JOBS_MAX {
@@ -59,20 +67,36 @@ pub async fn start(
     }
     quorums::check(execution, &changed, &replication)?;
     let old = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table has no keyspace"))?;
-    let partitioning = partitioning(&core.shard.control().topology(), old, replication.mode);
+    let partitioning = match declared {
+        Some(declared) => keyspace::require_auto_partitioning(execution).map(|()| declared.clone())?,
+        None => partitioning(&core.shard.control().topology(), table, old, replication.mode),
+    };
+    definition::takes_index_keyspaces(table, replication.mode, matches!(partitioning, Partitioning::Ring { .. }))?;
+    changed.is_auto = partitioning == Partitioning::Auto;
     changed.keyspace = keyspace::for_table(execution, &changed, &Placement { partitioning, replication }).await?;
-    let catalog = execution.connection.catalog_mut()?;
-    keep_automatic_bounds(catalog, old, changed.keyspace);
+    let (catalog, topology) = (execution.connection.catalog_mut()?, core.shard.control().topology());
+    if declared.is_none() && old.partitioner().is_ordered() {
+        home::cut(catalog, &topology, changed.keyspace, home::bounds_of(old))?;
+        keep_automatic_bounds(catalog, old, changed.keyspace);
+    }
+    definition::place_indexes(catalog, &topology, &mut changed, None)?;
     // Only a refused one can be left, which has no keyspace of its own.
     replacement::discard(catalog, table.id);
     let id = TableId(catalog.next_oid());
     replacement::stage(catalog, id, &changed, core.shard.router().node());
+    replacement::edit(catalog, id, |change| change.repartitions = declared.is_some());
+    if let Some(hidden) = catalog.table(id).filter(|_| changed.is_auto && !table.is_auto) {
+        // It keeps the table's id, so that index expressions run as the table's owner.
+        changed.storage = hidden.storage;
+        let maker = RowMaker::new(execution, table, &changed, Vec::new()).await?;
+        boxed(sample::cut(execution, (&all_rows(table), &changed), &maker)).await?;
+    }
     Ok(())
 }
 
 /// The error for a statement that would contradict a table's job.
 pub fn in_progress(table: &Table) -> Error {
-    Error::new(SqlState::OBJECT_IN_USE, format!("table \"{}\" is changing its replication", table.name))
+    Error::new(SqlState::OBJECT_IN_USE, format!("table \"{}\" is changing its replication or partitioning", table.name))
         .with_hint("Wait until SHOW JOBS no longer lists the job, or cancel it.")
 }
 
@@ -82,9 +106,11 @@ pub fn replication_of(catalog: &Catalog, table: TableId) -> Option<Replication> 
 }
 
 /// The partitioning that declares a keyspace's partitions. The default number of one mode becomes that of the other.
-fn partitioning(topology: &Topology, old: &Keyspace, mode: ReplicationMode) -> Partitioning {
+fn partitioning(topology: &Topology, table: &Table, old: &Keyspace, mode: ReplicationMode) -> Partitioning {
     let starts = old.partitions().iter().filter(|partition| !partition.is_merging).map(|it| it.start.clone());
     match old.partitioner() {
+        _ if table.is_auto && mode == ReplicationMode::Raft => Partitioning::Auto,
+        _ if table.is_auto => Partitioning::Hash { partitions: mode.default_partitions() },
         Partitioner::Ring { tokens_per_node, .. } => Partitioning::Ring { partitions_per_node: *tokens_per_node },
         Partitioner::Range => Partitioning::Range { bounds: starts.skip(1).collect() },
         Partitioner::Hash { .. } => {
@@ -112,12 +138,18 @@ fn keep_automatic_bounds(catalog: &mut Catalog, old: &Keyspace, new: KeyspaceId)
     catalog.put_keyspace(marked);
 }
 
+/// What a job changes. A rewrite can give an `auto` table another keyspace at any time, so that is left out.
+fn placement_of(catalog: &Catalog, id: TableId) -> Option<(Replication, Option<KeyspaceId>)> {
+    let table = catalog.table(id)?;
+    Some((replication_of(catalog, id)?, (!table.is_auto).then_some(table.keyspace)))
+}
+
 /// Commits the statement's transaction, and waits for the end of the table's job.
 pub async fn finish(execution: &mut Execution<'_>, table: TableId) -> Result<()> {
     let (core, cancel) = (execution.connection.core.clone(), execution.connection.cancel.clone());
     let own = execution.connection.catalog();
     let Some(id) = replacement::pending_for(&own, table).map(|it| it.hidden.id) else { return Ok(()) };
-    let wanted = replication_of(&own, id);
+    let wanted = placement_of(&own, id);
     drop(own);
     execution.connection.commit().await?;
     let is_pending = || replacement::pending(&core.shard.catalog()).any(|it| it.hidden.id == id);
@@ -139,7 +171,7 @@ pub async fn finish(execution: &mut Execution<'_>, table: TableId) -> Result<()>
     let catalog = core.shard.catalog();
     match catalog.table(id).and_then(|hidden| hidden.replaces.as_ref()?.refusal.as_ref()) {
         Some(refusal) => Err(refusal.to_error()),
-        None if replication_of(&catalog, table) == wanted => Ok(()),
+        None if placement_of(&catalog, table) == wanted => Ok(()),
         None if catalog.table(table).is_none() => {
             Err(Error::new(SqlState::UNDEFINED_TABLE, "the table was dropped during the change of its replication"))
         }

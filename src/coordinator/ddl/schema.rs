@@ -7,7 +7,7 @@ use crate::{
         ids::{DatabaseId, RoleId, SchemaId},
         sqlstate::SqlState,
     },
-    catalog::{Database, Defaults, Locale, Object, Schema},
+    catalog::{Database, Locale, Object, Preset, Schema},
     coordinator::{
         execution::{Execution, nested, plan::CachedPlan},
         state::activity::cluster_activity::ClusterActivity,
@@ -21,12 +21,15 @@ pub fn create_database(
     execution: &mut Execution<'_>,
     name: &str,
     owner: RoleId,
-    (defaults, locale): (Defaults, &Locale),
+    (defaults, locale): (Preset, &Locale),
 ) -> Result<()> {
     super::concurrent::check_alone(execution, "CREATE DATABASE")?;
     if execution.connection.catalog().database(name).is_some() {
         let message = format!("database \"{name}\" already exists");
         return Err(Error::new(SqlState::DUPLICATE_DATABASE, message));
+    }
+    if defaults == Preset::Scalable {
+        super::keyspace::require_auto_partitioning(execution)?;
     }
     let catalog = execution.connection.catalog_mut()?;
     let database = DatabaseId(catalog.next_oid());

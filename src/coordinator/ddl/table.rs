@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     base::{boxed::boxed, ids::TableId, limits, sqlstate::SqlState},
-    catalog::{SQL_KEYSPACE, Table},
+    catalog::{Partitioning, SQL_KEYSPACE, Table},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
     sql::{
@@ -98,6 +98,7 @@ async fn descriptor(execution: &mut Execution<'_>, create: &CreateTable) -> Resu
         kind: create.kind,
         partition_columns: create.partition_columns,
         engine: create.engine,
+        is_auto: create.placement.partitioning == Partitioning::Auto,
         unlogged: create.unlogged,
         parameters: create.parameters.clone(),
         ..Table::new(id, create.schema, &create.name, SQL_KEYSPACE, storage)

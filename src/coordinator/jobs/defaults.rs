@@ -3,7 +3,7 @@
 use super::change_catalog;
 use crate::{
     base::{features::Feature, sqlstate::SqlState},
-    catalog::{Catalog, Defaults, Table, defaults},
+    catalog::{Catalog, Preset, Table, defaults},
     coordinator::state::shared::Core,
     error::{Error, Result},
 };
@@ -15,7 +15,7 @@ const STORE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Makes `wanted` the defaults if nothing has been created yet, and fails if others apply. A node that joins a running cluster
 /// only compares. All nodes may call it at once.
-pub async fn settle(core: &Rc<Core>, wanted: Defaults, is_joining: bool) -> Result<()> {
+pub async fn settle(core: &Rc<Core>, wanted: Preset, is_joining: bool) -> Result<()> {
     let (env, deadline) = (core.shard.env(), core.shard.env().now() + STORE_TIME_MAX);
     let store = |catalog: &mut Catalog| {
         if is_to_be_stored(catalog, wanted, is_joining)? {
@@ -24,9 +24,10 @@ pub async fn settle(core: &Rc<Core>, wanted: Defaults, is_joining: bool) -> Resu
         Ok(())
     };
     while is_to_be_stored(&core.shard.catalog(), wanted, is_joining)? {
-        match core.shard.router().require_feature(Feature::PostgresDefaults) {
+        let feature = if wanted == Preset::Scalable { Feature::AutoPartitioning } else { Feature::PostgresDefaults };
+        match core.shard.router().require_feature(feature) {
             // Older nodes have these defaults, and could not read the row.
-            Err(_) if wanted == Defaults::Distdb => return Ok(()),
+            Err(_) if wanted == Preset::Distdb => return Ok(()),
             enabled => enabled?,
         }
         // Storing it twice changes nothing, so even an attempt with an unknown outcome can be repeated.
@@ -41,7 +42,7 @@ pub async fn settle(core: &Rc<Core>, wanted: Defaults, is_joining: bool) -> Resu
     Ok(())
 }
 
-fn is_to_be_stored(catalog: &Catalog, wanted: Defaults, is_joining: bool) -> Result<bool> {
+fn is_to_be_stored(catalog: &Catalog, wanted: Preset, is_joining: bool) -> Result<bool> {
     let is_unused = || {
         let is_plain = |table: &Arc<Table>| table.indexes.is_empty() && !table.needs_pipeline();
         !catalog.is_restoring() && catalog.first_user_object().is_none() && catalog.tables().all(is_plain)

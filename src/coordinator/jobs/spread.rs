@@ -24,12 +24,9 @@ use std::{
     rc::Rc,
 };
 
-/// The name of a hash keyspace whose tables have left the number of partitions to the cluster. Earlier releases did not record that.
-pub const FOLLOWS_CORES: &str = "hash by cores";
-
 /// Whether a keyspace gets more partitions for more cores. Programs may rely on a number that they have declared.
 pub fn follows_cores(keyspace: &Keyspace) -> bool {
-    keyspace.id == SQL_KEYSPACE || keyspace.name == FOLLOWS_CORES
+    keyspace.id == SQL_KEYSPACE || keyspace.name == Keyspace::FOLLOWS_CORES
 }
 
 /// A keyspace of a backup on the tablets of its pool, which is claimed first.
@@ -43,10 +40,13 @@ pub fn placed(catalog: &Catalog, topology: &Topology, keyspace: &Keyspace) -> Re
     let pool = pool_of(topology, keyspace);
     let mut tablets = Vec::from_iter(topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet));
     // So that keyspaces that are placed at the same time do not all begin in the same tablet.
-    let first = (keyspace.id.0 as usize / 3).checked_rem(tablets.len()).ok_or_else(|| {
-        Error::new(SqlState::CANNOT_CONNECT_NOW, "no tablet can take the table now")
-            .with_hint("Try again when `SHOW JOBS` lists no split or merge.")
-    })?;
+    let first = (keyspace.id.0 as usize / 3).checked_rem(tablets.len()).ok_or_else(no_tablet)?;
+    if keyspace.is_unsplit_auto() {
+        // Those that shared a tablet in a backup share one again.
+        let old = keyspace.partitions()[0].destination();
+        let new = if tablets.contains(&old) { old } else { tablets[old.0 as usize % tablets.len()] };
+        return Ok(keyspace.edited(|partitions| partitions[0] = Partition::new(Vec::new(), new)));
+    }
     tablets.rotate_left(first);
     if let Partitioner::Ring { tokens_per_node, .. } = *keyspace.partitioner() {
         let nodes = ring_tablets(topology, pool);
@@ -59,6 +59,12 @@ pub fn placed(catalog: &Catalog, topology: &Topology, keyspace: &Keyspace) -> Re
             *partition = Partition { tablet: *tablet, target: None, ..partition.clone() };
         }
     }))
+}
+
+/// The error for a pool without an open tablet.
+pub(super) fn no_tablet() -> Error {
+    Error::new(SqlState::CANNOT_CONNECT_NOW, "no tablet can take the table now")
+        .with_hint("Try again when `SHOW JOBS` lists no split or merge.")
 }
 
 /// The tablets that get one share of a keyspace together. Only the default pool has several for each core, and the default
@@ -95,7 +101,9 @@ fn changes(catalog: &Catalog, topology: &Topology, occasion: Occasion<'_>) -> Ve
     let can_move = |id: &TabletId| topology.tablets.get(id).is_some_and(|tablet| cluster::can_change(tablet, &silent));
     let cores: usize = topology.members.values().map(|it| usize::from(it.cores.saturating_sub(it.draining))).sum();
     let (mut dealers, mut changed) = (BTreeMap::<Vec<Vec<TabletId>>, Dealer>::new(), Vec::new());
-    for old in repartition::movable(catalog).filter(|keyspace| only.is_none_or(|only| only == keyspace.id)) {
+    for old in repartition::movable(catalog)
+        .filter(|keyspace| only.map_or(!keyspace.is_unsplit_auto(), |only| only == keyspace.id))
+    {
         let pool = pool_of(topology, old);
         // The arcs of a ring stay on their nodes.
         let sets: Vec<Vec<TabletId>> = match pool.is_ring {

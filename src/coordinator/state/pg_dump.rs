@@ -4,7 +4,7 @@ use super::connection::{Connection, Startup};
 use crate::{
     base::sqlstate::SqlState,
     catalog::{
-        Catalog, Engine, Role, SQL_KEYSPACE, TableKind,
+        Catalog, Engine, Replication, Role, SQL_KEYSPACE, Table, TableKind, auto,
         dump_tools::{DUMPALL_VERSION, DumpTool, MEMBERSHIP, has_options},
     },
     error::Error,
@@ -30,11 +30,22 @@ pub fn greet(connection: &mut Connection) {
     }
 }
 
+/// Whether CREATE TABLE without options would place a table as it is.
+fn has_default_options(catalog: &Catalog, table: &Table) -> bool {
+    let is_placed = match auto::is_default_in(catalog, table.schema) {
+        true => {
+            table.is_auto && catalog.keyspace(table.keyspace).is_some_and(|it| it.replication == Replication::default())
+        }
+        false => !table.is_auto && table.keyspace == SQL_KEYSPACE,
+    };
+    is_placed && table.partition_columns.is_none() && table.engine == Engine::Lsm
+}
+
 fn warn_of_tables(connection: &mut Connection) {
     let (catalog, mut names, mut has_multi) = (connection.catalog(), Vec::new(), false);
     for table in catalog.user_tables().filter(|table| table.kind != TableKind::Temporary) {
         if let Some(schema) = catalog.schema(table.schema).filter(|schema| schema.database == connection.database)
-            && (table.keyspace != SQL_KEYSPACE || table.partition_columns.is_some() || table.engine != Engine::Lsm)
+            && !has_default_options(&catalog, table)
         {
             names.push(format!("{}.{}", quote(&schema.name), quote(&table.name)));
             has_multi |= table.is_multi();

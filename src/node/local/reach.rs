@@ -86,8 +86,8 @@ struct Search<'c> {
 impl Search<'_> {
     /// Notes that any partition of a table may be used.
     fn need_table(&mut self, table: &Table, cause: String) {
-        let tablets = self.catalog.keyspace(table.keyspace).into_iter().flat_map(|keyspace| keyspace.tablets());
-        self.needs.push(Need { cause, tablets: tablets.map(|(tablet, _)| tablet).collect() });
+        let tablets = crate::catalog::index_keyspace::tablets_of(self.catalog, table).collect();
+        self.needs.push(Need { cause, tablets });
     }
 
     fn need_all(&mut self, cause: String) {
@@ -149,12 +149,17 @@ impl Search<'_> {
     }
 
     fn indexes(&mut self, table: &Table, change: &Change) {
-        for index in table.indexes.iter().filter(|index| index.is_maintained() && index.is_global()) {
+        for index in table.indexes.iter().filter(|index| index.is_maintained() && (index.is_global() || table.is_auto))
+        {
             let computed = index.stored_sql().flat_map(|sql| &sql.meanings().row).map(|(column, _)| column);
             let key = table.primary_key.iter().flat_map(|key| &key.columns);
             let mut read =
                 index.columns.iter().map(|part| &part.column).chain(&index.include).chain(computed).chain(key);
             if change.event != TriggerEvent::Update || read.any(|column| change.assigns(column)) {
+                if table.is_auto {
+                    // The cluster may move the index to any tablet, which must not turn working writes into refused ones.
+                    self.need_all(format!("the index \"{}\" of a table with partitioning = 'auto'", index.name));
+                }
                 self.need_table(table, format!("the global index \"{}\"", index.name));
             }
         }
@@ -189,7 +194,11 @@ impl Search<'_> {
                     _ => continue,
                 };
                 // A default can move the child to another partition.
-                if !is_colocated(child, key, table) || action == ReferentialAction::SetDefault {
+                // The search for children may read an index that lies elsewhere.
+                if !is_colocated(child, key, table)
+                    || child.has_index_keyspaces()
+                    || action == ReferentialAction::SetDefault
+                {
                     self.need_table(child, cause_of(child, key));
                 }
                 let columns = key.columns.iter().map(|it| (usize::from(it.0), action == ReferentialAction::SetNull));

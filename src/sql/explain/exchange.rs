@@ -16,6 +16,7 @@ use crate::{
         },
     },
 };
+use std::sync::Arc;
 
 pub(super) fn gather(gather: &Gather, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -> Shown {
     let kind = if gather.merge.is_some() { "Gather Merge" } else { "Gather" };
@@ -46,7 +47,7 @@ pub(super) fn exchange(exchange: &Exchange, estimate: Option<&Estimate>, cursor:
 /// An operator whose input runs elsewhere: in fragments at `targets`, or else on the coordinator.
 fn transfer(
     kind: &str,
-    input: &Node,
+    input: &Arc<Node>,
     types: &[DataType],
     targets: Option<&Targets>,
     estimate: Option<&Estimate>,
@@ -60,6 +61,7 @@ fn transfer(
         Some(Targets::InOrder { .. }) => "partitions in order".to_owned(),
         Some(Targets::Workers) => "all cores".to_owned(),
     };
+    let asked = cursor.routes.zip(targets).and_then(|(routes, targets)| routes.asked(input, targets));
     let actual = cursor.next_operator();
     let mut below = cursor.next_source();
     let mut input = fiber::recurse(|| node(input, estimate.and_then(|estimate| estimate.inputs.first()), &mut below));
@@ -71,6 +73,7 @@ fn transfer(
         let bounds = bounds_text(&pruning.table, pruning.index, &pruning.bounds);
         details.extend(bounds.map(|text| ("Partition Cond", Detail::Text(text))));
     }
+    details.extend(asked.map(|text| ("Tablets Asked", Detail::Text(text))));
     if below.measured.is_some() && targets.is_some() {
         details.push(("Fragments", Detail::Count(sent.iter().map(|sent| u64::from(sent.fragments)).sum())));
     }

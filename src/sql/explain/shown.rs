@@ -1,7 +1,7 @@
 //! Operators with all that is to be shown of them.
 
 use super::{
-    Options, coordinated,
+    Options, Routes, coordinated,
     describe::{expression, items, list},
     exchange::{exchange, gather},
     times::include_inputs,
@@ -72,13 +72,14 @@ pub struct Shown {
 #[derive(Default)]
 pub struct Cursor<'m> {
     pub measured: Option<&'m Measurements>,
+    pub routes: Option<Routes<'m>>,
     operator: usize,
     source: usize,
 }
 
 impl<'m> Cursor<'m> {
-    pub fn new(measured: Option<&'m Measurements>) -> Cursor<'m> {
-        Cursor { measured, operator: 0, source: 0 }
+    pub fn new(measured: Option<&'m Measurements>, routes: Option<Routes<'m>>) -> Cursor<'m> {
+        Cursor { measured, routes, operator: 0, source: 0 }
     }
 
     pub fn next_operator(&mut self) -> Option<Measured> {
@@ -101,7 +102,7 @@ impl<'m> Cursor<'m> {
     pub fn next_source(&mut self) -> Cursor<'m> {
         let below = self.measured.and_then(|measured| measured.sources.get(self.source));
         self.source += 1;
-        Cursor::new(below)
+        Cursor::new(below, self.routes)
     }
 }
 
@@ -114,7 +115,7 @@ pub fn statement(statement: &Statement, options: &Options<'_>) -> Shown {
 
 fn operators(statement: &Statement, options: &Options<'_>) -> Shown {
     let estimate = options.costs.then_some(&statement.estimate);
-    let mut cursor = Cursor::new(options.measured);
+    let mut cursor = Cursor::new(options.measured, options.routes);
     // A change puts out rows for RETURNING only, after all its writes.
     let over = |title: String, details, input: Shown| {
         let returned = |input: Measured| Measured {
@@ -163,7 +164,7 @@ fn operators(statement: &Statement, options: &Options<'_>) -> Shown {
                 let input = self::node(
                     &step.subplan.plan,
                     options.costs.then_some(&step.subplan.estimate),
-                    &mut Cursor::default(),
+                    &mut Cursor::new(None, options.routes),
                 );
                 let inputs = vec![changing(step.change.as_ref(), input)];
                 shown.inputs.push(Shown { title: format!("SubPlan {}", step.number + 1), inputs, ..Shown::default() });

@@ -8,7 +8,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, DeclaredType},
     },
-    catalog::{Deferral, MultiOptions, ReferentialAction, Replication, TriggerFiring},
+    catalog::{Deferral, MultiOptions, Partitioning, ReferentialAction, Replication, TriggerFiring},
 };
 
 /// One action of ALTER TABLE. Its names are looked up in the table as the actions before it leave it.
@@ -80,6 +80,8 @@ pub enum AlterTable {
     SetReplication {
         replication: Replication,
         multi: Option<MultiOptions>,
+        /// `None` keeps the table's.
+        partitioning: Option<Partitioning>,
     },
     /// Storage parameters: `name=value` to set, and names to reset.
     SetParameters {

@@ -11,6 +11,7 @@ use crate::{
     },
     catalog::{
         Catalog, Engine, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, Schema, Table, TableKind,
+        auto,
     },
     error::{Error, Result},
     sql::{builtin::placement, names::quote, utility::Listing},
@@ -60,20 +61,24 @@ fn definition(catalog: &Catalog, schema: &Schema, table: &Table, keyspace: &Keys
     };
     let schema = if table.kind == TableKind::Temporary { "pg_temp".to_owned() } else { quote(&schema.name) };
     let mut text = format!("CREATE {kind} {schema}.{} ({}\n)", quote(&table.name), items.join(","));
-    text += &placement(table, keyspace);
+    text += &placement(catalog, table, keyspace);
     indexes.iter().for_each(|index| text.push_str(&format!(";\n{index}")));
+    // The definition of a constraint has no parameters.
+    for index in table.indexes.iter().filter(|index| index.constraint && index.declared_placement().is_some()) {
+        text += &format!(";\nALTER INDEX {schema}.{} SET (placement = 'global')", quote(&index.name));
+    }
     Ok(text + ";")
 }
 
 /// PARTITION BY and WITH, as they follow the columns of CREATE TABLE.
-pub(super) fn placement(table: &Table, keyspace: &Keyspace) -> String {
+pub(super) fn placement(catalog: &Catalog, table: &Table, keyspace: &Keyspace) -> String {
     let mut text = String::new();
-    let is_range = keyspace.partitioner().is_ordered();
-    if is_range || table.partition_columns.is_some() {
+    let is_range = table.is_auto || keyspace.partitioner().is_ordered();
+    if is_range && !table.is_auto || table.partition_columns.is_some() {
         let strategy = if is_range { "RANGE" } else { "HASH" };
         text.push_str(&format!(" PARTITION BY {strategy} ({})", column_list(table, table.partition_positions())));
     }
-    let options = options(table, keyspace);
+    let options = options(catalog, table, keyspace);
     if !options.is_empty() {
         text.push_str(&format!(" WITH ({})", options.join(", ")));
     }
@@ -85,9 +90,13 @@ pub(super) fn column_list(table: &Table, positions: impl Iterator<Item = usize>)
 }
 
 /// The options that are not implied. The number of partitions and the bounds are the current ones.
-fn options(table: &Table, keyspace: &Keyspace) -> Vec<String> {
+fn options(catalog: &Catalog, table: &Table, keyspace: &Keyspace) -> Vec<String> {
     let mut options = Vec::new();
     match keyspace.partitioner() {
+        _ if table.is_auto => options.push("partitioning = 'auto'".into()),
+        _ if keyspace.id == SQL_KEYSPACE && auto::is_default_in(catalog, table.schema) => {
+            options.push("partitioning = 'hash'".into());
+        }
         _ if keyspace.id == SQL_KEYSPACE || table.kind == TableKind::Temporary => {}
         Partitioner::Hash { .. } => options.push(format!("partitions = {}", keyspace.partitions().len())),
         Partitioner::Ring { tokens_per_node, .. } => {

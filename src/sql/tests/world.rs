@@ -219,6 +219,9 @@ impl World {
                 Keyspace::new(id, "range".into(), placement.replication, Partitioner::Range, partitions.collect())
             }
             Partitioning::Hash { .. } | Partitioning::Ring { .. } => Keyspace::hashed(id, "hash", 1, 6, &tablets),
+            Partitioning::Auto => {
+                Keyspace::new(id, Keyspace::AUTO.into(), placement.replication, Partitioner::Range, Vec::new())
+            }
         });
         id
     }

@@ -40,9 +40,16 @@ pub async fn run_explain(
 ) -> Result<Vec<String>> {
     let shape = explain.shape;
     let (costs, verbose, timing) = (shape.costs, shape.verbose, shape.timing);
+    // ANALYZE reports the fragments that did run.
+    let routed = (costs && !shape.analyze).then(|| (execution.connection.catalog(), execution.context(values.clone())));
     let mut options = sql::explain::Options { costs, verbose, timing, ..sql::explain::Options::default() };
     // ANALYZE runs the operators, to measure them. COSTS OFF hides the line, as it hides JIT in PostgreSQL.
     options.program = explain.statement.program.as_ref().filter(|_| costs && !shape.analyze).map(Program::name);
+    options.routes = routed.as_ref().map(|(catalog, context)| sql::explain::Routes {
+        catalog,
+        context,
+        role: execution.connection.actor(catalog).role,
+    });
     let measured = if shape.analyze {
         let (rows, took, watch) = run_to_the_end(execution, explain, values, change).await?;
         let topology = execution.connection.core.shard.control().topology();

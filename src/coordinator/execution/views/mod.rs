@@ -16,8 +16,10 @@ use crate::{
     },
     catalog::{Catalog, Engine, Keyspace, ReplicationMode, Schema, Table},
     coordinator::state::{
+        connection::UNIX_TO_2000_MICROS,
         shared::Core,
         status::{
+            index_conversions::{self, ConversionStatus},
             job_list::{self, JobStatus},
             report::ClusterReport,
         },
@@ -107,10 +109,15 @@ async fn rows(
         "partitions" => {
             // The bounds are data of the table.
             let tables = || tables().filter(|(_, table, _)| catalog.reveals_rows(role, table));
-            held.grow(tables().map(|(_, _, keyspace)| keyspace.partitions().len() * ROW_BYTES).sum())?;
+            let keyspaces = tables().flat_map(|(_, table, _)| table.keyspaces()).filter_map(|id| catalog.keyspace(id));
+            held.grow(keyspaces.map(|keyspace| keyspace.partitions().len() * ROW_BYTES).sum())?;
             let (report, mut rows) = (ClusterReport::collect(core).await, Vec::new());
             for (schema, table, keyspace) in tables() {
-                rows.extend(partition_rows(&report, schema, table, keyspace));
+                rows.extend(partition_rows(&report, (schema, &table.name), table, keyspace));
+                for index in table.indexes.iter().filter(|index| index.copy_of.is_none()) {
+                    let Some(own) = index.keyspace.and_then(|id| catalog.keyspace(id)) else { continue };
+                    rows.extend(partition_rows(&report, (schema, &index.name), table, own));
+                }
                 core.shard.env().yield_if_needed().await;
             }
             Ok(rows)
@@ -125,6 +132,10 @@ async fn rows(
         // Jobs name the tables of all databases.
         "jobs" if !catalog.roles().is_superuser(role) => Ok(Vec::new()),
         "jobs" => Ok(boxed(job_list::statuses(core, None)).await.into_iter().map(job_row).collect()),
+        "index_conversions" => {
+            let is_here = |table: &Table| catalog.schema(table.schema).is_some_and(|it| it.database == database);
+            Ok(index_conversions::list(catalog, is_here).into_iter().map(conversion_row).collect())
+        }
         "links" => Ok(multi_views::link_rows(core).await),
         "conflicts" => boxed(conflict_views::count_rows(core, catalog, (database, role))).await,
         "conflict_log" => boxed(conflict_views::log_rows(core, catalog, (database, role), held)).await,
@@ -145,7 +156,7 @@ fn table_row(schema: &Schema, table: &Table, keyspace: &Keyspace, default_copies
         Value::text(keyspace.replication.mode.name()),
         text("conflict"),
         int4(keyspace.replication.factor.map_or(default_copies, usize::from)),
-        Value::text(keyspace.partitioner().name()),
+        Value::text(crate::catalog::auto::partitioning_name(table, keyspace)),
         int4(keyspace.partitions().len()),
         text("write_quorum"),
         text("read_quorum"),
@@ -158,22 +169,38 @@ fn table_row(schema: &Schema, table: &Table, keyspace: &Keyspace, default_copies
     ]
 }
 
-fn partition_rows(report: &ClusterReport, schema: &Schema, table: &Table, keyspace: &Keyspace) -> Vec<Row> {
+fn partition_rows(
+    report: &ClusterReport,
+    (schema, name): (&Schema, &str),
+    table: &Table,
+    keyspace: &Keyspace,
+) -> Vec<Row> {
     let text = |text: Option<String>| text.map_or(Value::Null, Value::text);
     let rows = report.partitions(keyspace, table).map(|partition| {
         vec![
             Value::text(&schema.name),
-            Value::text(&table.name),
+            Value::text(name),
             int4(partition.pid),
             text(partition.lower),
             text(partition.upper),
             int8(partition.tablet.0.into()),
             text(partition.owner),
             Value::array(partition.replicas.into_iter().map(Value::text).collect()),
-            int8(partition.ops),
+            if keyspace.id == table.keyspace { int8(partition.ops) } else { Value::Null },
         ]
     });
     rows.collect()
+}
+
+fn conversion_row(status: ConversionStatus) -> Row {
+    vec![
+        Value::text(status.schema),
+        Value::text(status.table),
+        Value::text(status.index),
+        Value::text(status.state),
+        Value::Timestamptz(status.decided_at_ms * 1000 - UNIX_TO_2000_MICROS),
+        Value::text(status.reason),
+    ]
 }
 
 fn job_row(status: JobStatus) -> Row {

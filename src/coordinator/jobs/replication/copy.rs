@@ -178,7 +178,8 @@ fn claim(
             return Ok((target, Some(checkpoint)));
         }
     }
-    changed.keyspace = hidden.keyspace;
+    (changed.keyspace, changed.is_auto) = (hidden.keyspace, hidden.is_auto);
+    definition::place_indexes(catalog, &core.shard.control().topology(), &mut changed, Some(&*hidden))?;
     if changed.is_multi() && router.network().is_none() {
         // The copy bypasses a single node's replicas (`target.rs`), so they must build their indexes after it.
         (changed.indexes, changed.next_index) = (Vec::new(), IndexId(1));

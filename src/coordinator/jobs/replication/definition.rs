@@ -2,7 +2,9 @@
 
 use crate::{
     base::{ids::TableId, sqlstate::SqlState},
-    catalog::{Catalog, IndexState, MultiOptions, Table},
+    catalog::{Catalog, IndexPlacement, IndexState, MultiOptions, Partitioner, ReplicationMode, Table},
+    cluster::Topology,
+    coordinator::jobs::home,
     error::{Error, Result},
     sql::{bind::multi_rules, parse},
 };
@@ -16,6 +18,7 @@ pub fn changed(catalog: &Catalog, table: &Table, multi: Option<&MultiOptions>) -
             changed.set_multi(options.clone());
             // As after CREATE INDEX … USING hash on such a table.
             changed.indexes.iter_mut().for_each(|index| (index.hash, index.collated) = (false, Vec::new()));
+            changed.indexes.iter_mut().for_each(|index| index.keyspace = None);
         }
         (true, None) => {
             check_may_leave_multi(catalog, table)?;
@@ -28,6 +31,45 @@ pub fn changed(catalog: &Catalog, table: &Table, multi: Option<&MultiOptions>) -
         multi_rules::check_definition(catalog, &changed)?;
     }
     Ok(changed)
+}
+
+/// Whether a table's indexes can have keyspaces under these options. Fails if they cannot, and one was declared so.
+pub fn takes_index_keyspaces(table: &Table, mode: ReplicationMode, is_ring: bool) -> Result<bool> {
+    if mode == ReplicationMode::Raft && !is_ring {
+        return Ok(true);
+    }
+    let declared = table.indexes.iter().find(|index| index.declared_placement() == Some(IndexPlacement::Global));
+    let Some(index) = declared else { return Ok(false) };
+    Err(refused(SqlState::FEATURE_NOT_SUPPORTED, table, &format!("index \"{}\" has placement = 'global'", index.name))
+        .with_hint("That needs Raft and no ring. Use ALTER INDEX … RESET (placement) first."))
+}
+
+/// Replaces the keyspaces of the indexes of `changed`, which has its new keyspace already, by ones in that pool. Those of an
+/// `earlier` replacement are used again, since they may have sampled bounds.
+pub fn place_indexes(
+    catalog: &mut Catalog,
+    topology: &Topology,
+    changed: &mut Table,
+    earlier: Option<&Table>,
+) -> Result<()> {
+    let rows = catalog.keyspace(changed.keyspace).cloned().ok_or_else(super::copy::outdated)?;
+    let is_ring = matches!(rows.partitioner(), Partitioner::Ring { .. });
+    let is_possible = takes_index_keyspaces(changed, rows.replication.mode, is_ring)?;
+    let earlier = earlier.filter(|earlier| earlier.columns == changed.columns);
+    for place in 0..changed.indexes.len() {
+        let index = &changed.indexes[place];
+        let is_implied = changed.is_auto && index.is_global() && index.is_maintained();
+        let keyspace = match earlier.and_then(|earlier| earlier.own_keyspace_of(index.id)) {
+            _ if !is_possible || index.keyspace.is_none() && !is_implied => None,
+            Some(kept) => Some(kept),
+            None => {
+                let bounds = index.keyspace.and_then(|id| catalog.keyspace(id)).map(|old| home::bounds_of(old));
+                Some(home::add_keyspace(catalog, topology, changed, rows.replication, bounds.unwrap_or_default())?)
+            }
+        };
+        changed.indexes[place].keyspace = keyspace;
+    }
+    Ok(())
 }
 
 /// The error that says why a table keeps its replication.

@@ -1,4 +1,4 @@
-//! Changes the replication of a table while it is read and written.
+//! Changes the replication or partitioning of a table while it is read and written.
 //!
 //! 1. The job gives the table's replacement (`catalog/replacement.rs`) a new storage, which shuts out all earlier attempts.
 //! 2. It copies the rows, and then what has changed meanwhile, until that is little (`copy.rs`).

@@ -7,7 +7,7 @@ use super::{copy::outdated, target::Target};
 use crate::{
     base::{
         boxed::boxed,
-        ids::{Seat, TabletId},
+        ids::{KeyspaceId, Seat, TabletId},
         join::join_all,
         key,
         position::Intervals,
@@ -53,7 +53,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// One for each tablet of the table.
+    /// One for each tablet of the table, and of each index that has a keyspace.
     pub fn all(core: &Core, target: &Target) -> Result<Vec<Source>> {
         let (topology, rows) = (core.shard.control().topology(), records_of(target.table.storage));
         // Multi-leader replicas derive their own index entries.
@@ -61,7 +61,7 @@ impl Source {
             true => rows.end.to_vec(),
             false => key::prefix_end(&target.table.storage.0.to_be_bytes()).ok_or_else(outdated)?,
         };
-        let source = |(tablet, positions): (TabletId, &Intervals)| {
+        let source = |(keyspace, tablet, positions): (KeyspaceId, TabletId, &Intervals)| {
             let replica = match target.table.is_multi() && core.shard.router().network().is_some() {
                 true => {
                     let is_remote = |place: &Place| place.seat.node != core.shard.router().node();
@@ -72,7 +72,7 @@ impl Source {
             target.note_epoch(core, tablet);
             Ok(Source {
                 tablet,
-                span: Span { keyspace: target.table.keyspace, positions: positions.clone() },
+                span: Span { keyspace, positions: positions.clone() },
                 keys: rows.start.to_vec()..end.clone(),
                 replica,
                 since: Timestamp::MIN,
@@ -83,7 +83,7 @@ impl Source {
                 has_expired: false,
             })
         };
-        target.old_keyspace.tablets().map(source).collect()
+        target.old_spans().map(source).collect()
     }
 
     pub fn position(&self) -> CopyPosition {
@@ -192,7 +192,7 @@ impl Source {
 pub(super) async fn estimate(core: &Core, target: &Target) -> Option<u64> {
     let (partitioner, mut bytes) = (target.old_keyspace.partitioner(), 0);
     let (start, end) = (partitioner.start().into(), partitioner.end().map(Into::into));
-    let request = Proto(MedianRequest { table: target.table.id.0, start, end });
+    let request = Proto(MedianRequest { table: target.table.id.0, start, end, index: 0 });
     for (tablet, _) in target.old_keyspace.tablets() {
         bytes +=
             core.shard.router().call(tablet, calls::FindMedian { request: request.clone() }).await.ok()?.0.row_bytes;

@@ -81,6 +81,7 @@ fn redefine(core: &Core, target: &Target, catalog: &mut Catalog) -> Result<()> {
     // The replacement has the bounds from the start of the job. Other tables may share a keyspace that is not ordered.
     if let Some((old, new)) = catalog.keyspace(table.keyspace).zip(catalog.keyspace(target.hidden.keyspace))
         && new.partitioner().is_ordered()
+        && target.hidden.replaces.as_ref().is_some_and(|change| !change.repartitions)
     {
         let updated = new.with_bounds_of(old, &placement::pool_tablets(&core.shard.control().topology(), new, 0));
         catalog.put_keyspace(updated);

@@ -10,12 +10,13 @@
 use super::{copy::outdated, definition::refused};
 use crate::{
     base::{
-        ids::{TableId, TabletId},
+        ids::{KeyspaceId, TableId, TabletId},
         join::join_all,
         key,
         limits::LOAD_PACK_BYTES,
         merge::{self, Change, Mutation, VersionVector},
         modes::{Conflict, Quorum},
+        position::Intervals,
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -33,7 +34,7 @@ use crate::{
 };
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
@@ -47,6 +48,8 @@ type Entry = (Vec<u8>, Option<Vec<u8>>);
 pub(super) struct Target {
     pub table: Arc<Table>,
     pub old_keyspace: Arc<Keyspace>,
+    /// That one, and then those of the indexes.
+    old_keyspaces: Vec<Arc<Keyspace>>,
     pub hidden: Arc<Table>,
     /// The epochs in which leader-follower tablets were first read or written. A later leader may lack some of those rows.
     pub epochs: RefCell<BTreeMap<TabletId, u64>>,
@@ -59,7 +62,9 @@ pub(super) struct Target {
 
 impl Target {
     pub fn new(core: &Core, catalog: &Catalog, table: Arc<Table>, hidden: TableId, stamp: Timestamp) -> Result<Target> {
+        let ids = std::iter::once(table.keyspace).chain(BTreeSet::from_iter(table.keyspaces().skip(1)));
         Ok(Target {
+            old_keyspaces: ids.map(|id| catalog.keyspace(id).cloned().ok_or_else(outdated)).collect::<Result<_>>()?,
             old_keyspace: catalog.keyspace(table.keyspace).cloned().ok_or_else(outdated)?,
             table,
             hidden: catalog.table(hidden).cloned().ok_or_else(outdated)?,
@@ -70,9 +75,14 @@ impl Target {
         })
     }
 
+    /// Where the table's rows and index entries are.
+    pub fn old_spans(&self) -> impl Iterator<Item = (KeyspaceId, TabletId, &Intervals)> {
+        self.old_keyspaces.iter().flat_map(|it| it.tablets().map(move |(tablet, positions)| (it.id, tablet, positions)))
+    }
+
     /// A hash of what must stay the same between a checkpoint and its use. A single node may have grown into a cluster meanwhile.
     pub fn fingerprint(&self, core: &Core) -> Result<[u8; 16]> {
-        let (table, tablets) = (&self.table, Vec::from_iter(self.old_keyspace.tablets()));
+        let (table, tablets) = (&self.table, Vec::from_iter(self.old_keyspaces.iter().flat_map(|it| it.tablets())));
         let is_cluster = core.shard.router().network().is_some();
         let parts = (table.storage, &table.columns, &table.indexes, tablets, self.last_rebuild, is_cluster);
         serde_json::to_vec(&parts).map(|bytes| merge::digest(&bytes)).map_err(|it| Error::internal(it.to_string()))
@@ -96,12 +106,14 @@ impl Target {
         let topology = core.shard.control().topology();
         let is_same_epoch =
             |(id, epoch): (&TabletId, &u64)| topology.leadership(*id).is_none_or(|it| it.epoch == *epoch);
+        let has_stayed =
+            |old: &Arc<Keyspace>| catalog.keyspace(old.id).is_some_and(|now| now.tablets().eq(old.tablets()));
         let is_current = !core.stopping.get()
             && (old.storage, &old.columns, &old.indexes) == (new.storage, &new.columns, &new.indexes)
             && new.salting().is_none()
             && catalog.table(self.hidden.id).is_some_and(|hidden| hidden.version == self.hidden.version)
             && last_rebuild(core) == self.last_rebuild
-            && catalog.keyspace(new.keyspace).is_some_and(|now| now.tablets().eq(self.old_keyspace.tablets()))
+            && self.old_keyspaces.iter().all(has_stayed)
             && self.epochs.borrow().iter().all(is_same_epoch);
         if is_current { Ok(new) } else { Err(outdated()) }
     }
@@ -119,6 +131,7 @@ impl Target {
         for write in page {
             let (_, index, _, columns) =
                 key::split(&write.key).ok_or_else(|| Error::internal("a key has no prefix"))?;
+            let keyspace = catalog.keyspace(self.hidden.keyspace_of(index)).ok_or_else(outdated)?;
             let position =
                 keyspace.partitioner().position(self.hidden.partition_key_of(index, columns).ok_or_else(outdated)?);
             let key = [&key::prefix(self.hidden.storage, index, position.bucket())[..], columns].concat();

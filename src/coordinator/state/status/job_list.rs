@@ -36,7 +36,10 @@ pub fn list(catalog: &Catalog, topology: &Topology, only: Option<KeyspaceId>) ->
         let job = match tables.get(&keyspace) {
             Some((name, 1)) => format!("move rows of table {name}"),
             Some((name, count)) => format!("move rows of table {name} and {} more", count - 1),
-            None => "move empty partitions".into(),
+            None => match crate::catalog::index_keyspace::owner(catalog, keyspace) {
+                Some((_, index)) => format!("move entries of index {}", index.name),
+                None => "move empty partitions".into(),
+            },
         };
         (JobId::Rows(keyspace, source, target), Job { job, state: format!("from tablet {source} to tablet {target}") })
     });
@@ -44,6 +47,7 @@ pub fn list(catalog: &Catalog, topology: &Topology, only: Option<KeyspaceId>) ->
         .into_iter()
         .chain(moves)
         .chain(replication_changes(catalog, topology, only))
+        .chain(super::index_conversions::jobs(catalog, only))
         .collect()
 }
 
@@ -56,7 +60,10 @@ fn replication_changes(catalog: &Catalog, topology: &Topology, only: Option<Keys
             Some(obstacle) => format!("waiting: {obstacle}"),
             None => format!("{} copies the rows", topology.name_of(pending.change.runner)),
         };
-        let state = format!("to {} with factor {factor}; {activity}", new.mode.name());
+        let method =
+            crate::catalog::auto::partitioning_name(pending.hidden, catalog.keyspace(pending.hidden.keyspace)?);
+        let method = if pending.change.repartitions { format!(" and {method} partitioning") } else { String::new() };
+        let state = format!("to {} with factor {factor}{method}; {activity}", new.mode.name());
         Some((JobId::Table(table.id), Job { job: format!("change replication of table {}", table.name), state }))
     });
     jobs.collect()

@@ -108,7 +108,7 @@ pub(super) fn alter_table(
             Action::Plain(AlterTable::SetParameters { set: _, reset })
                 if !reset.is_empty() && reset.iter().all(|name| modes::is_resettable(name)) =>
             {
-                actions.extend(modes::change(binder.context.catalog, &table, &Default::default(), reset)?);
+                actions.extend(modes::change(binder.context, binder.source, &table, &Default::default(), reset)?);
             }
             Action::Plain(action) => actions.push(action.clone()),
             Action::Nothing => {}
@@ -119,7 +119,7 @@ pub(super) fn alter_table(
     // Its job could be refused after they have been committed.
     let is_mixed =
         actions.len().max(trees.len()) > 1 && actions.iter().any(|it| matches!(it, AlterTable::SetReplication { .. }));
-    let feature = "a change of replication together with other changes";
+    let feature = "a change of replication or partitioning together with other changes";
     reject_feature(
         binder.source,
         is_mixed,
@@ -139,7 +139,7 @@ fn set_options(
     span: Span,
 ) -> Result<Vec<AlterTable>> {
     let (placement, set) = table_parameters(source, options, span)?;
-    let action = modes::change(context.catalog, table, &placement, &[]).map_err(|error| source.at(error, span))?;
+    let action = modes::change(context, source, table, &placement, &[]).map_err(|error| source.at(error, span))?;
     let parameters = (!set.is_empty()).then_some(AlterTable::SetParameters { set, reset: Vec::new() });
     Ok(action.into_iter().chain(parameters).collect())
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     base::{ids::RoleId, sqlstate::SqlState},
-    catalog::Defaults,
+    catalog::Preset,
     error::{Error, Result},
     sql::{
         bind::{
@@ -67,13 +67,13 @@ pub(in crate::sql::bind) fn create_database(
         None => context.actor.role,
     };
     let defaults = match &options.defaults {
-        Some(written) => Defaults::named(written).ok_or_else(|| {
+        Some(written) => Preset::named(written).ok_or_else(|| {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("there are no defaults \"{written}\""))
-                .with_hint("Write DEFAULTS postgres or DEFAULTS distdb.")
+                .with_hint("Write DEFAULTS scalable, DEFAULTS postgres or DEFAULTS distdb.")
         })?,
         None => crate::catalog::defaults::chosen(context.catalog).unwrap_or_default(),
     };
-    let locale = Box::new(locale::resolve(&options.locale, &defaults.locale())?);
+    let locale = Box::new(locale::resolve(&options.locale, &defaults.defaults().locale())?);
     Ok(Define::CreateDatabase { name, owner, defaults, locale })
 }
 

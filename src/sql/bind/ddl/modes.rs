@@ -1,6 +1,6 @@
 //! The replication options of CREATE TABLE and ALTER TABLE, and what a multi-leader table may be declared with.
 
-use super::placement::{PlacementOptions, invalid};
+use super::placement::{PlacementOptions, changed_partitioning, invalid};
 use crate::{
     base::{
         modes::{Conflict, CrdtKind, Failover, Graph, Links, Quorum, REPLICATION_FACTOR_MAX},
@@ -10,11 +10,13 @@ use crate::{
         value::Value,
         zone::Zone,
     },
-    catalog::{Catalog, HiddenColumn, MultiOptions, Replication, ReplicationMode, Table, replacement},
+    catalog::{HiddenColumn, MultiOptions, Replication, ReplicationMode, Table, auto, replacement},
     error::{Error, Result},
     sql::{
+        bind::BindContext,
         define::CreateTable,
         names,
+        parse::SourceText,
         syntax::table_change::{AlterTable, ColumnChange, ColumnDefinition},
     },
 };
@@ -97,11 +99,13 @@ pub(super) fn is_resettable(name: &str) -> bool {
 
 /// The action of ALTER TABLE … SET, or of a RESET of the options `reset`. `None` if no placement option changes.
 pub(super) fn change(
-    catalog: &Catalog,
+    context: &BindContext<'_>,
+    source: &SourceText,
     table: &Table,
     options: &PlacementOptions<'_>,
     reset: &[String],
 ) -> Result<Option<AlterTable>> {
+    let catalog = context.catalog;
     let old = catalog.keyspace(table.keyspace).map(|keyspace| keyspace.replication).unwrap_or_default();
     let mut new = replication(options, old)?;
     for name in reset {
@@ -115,17 +119,23 @@ pub(super) fn change(
     let multi = multi.map(|old| multi_options(options, old)).transpose()?;
     let is_fixed = |name: &&str| match *name {
         "conflict" => table.is_multi() && table.conflict() != multi.as_ref().map(|new| new.conflict),
-        "replication" => false,
-        name => !is_resettable(name) && MODE_OPTIONS.iter().all(|(option, _)| *option != name),
+        name => name == "engine",
     };
     if let Some(name) = options.names().find(is_fixed) {
         let error = Error::unsupported(format_args!("changing the option \"{name}\" of a table"));
         return Err(error.with_hint("Create a table with the new options, and fill it with INSERT … SELECT."));
     }
+    let partitioning = changed_partitioning(context, source, table, options, new.mode)?
+        .filter(|wanted| new != old || !auto::has_partitioning(catalog, table, wanted));
+    if partitioning.is_some() && table.is_multi() && multi.is_some() {
+        // The fence that closes the table for the switch would also close its copy in the same tablets.
+        return Err(Error::unsupported("changing the partitioning of a table that stays multi-leader")
+            .with_hint("Set replication = 'raft' in the same statement, and 'multi' again afterwards."));
+    }
     // While a job runs, the current options are not those that the table will have.
     let names_pool = !reset.is_empty() || options.names().any(|name| !IN_DESCRIPTOR.contains(&name));
-    if new != old || names_pool && replacement::pending_for(catalog, table.id).is_some() {
-        return Ok(Some(AlterTable::SetReplication { replication: new, multi }));
+    if new != old || partitioning.is_some() || names_pool && replacement::pending_for(catalog, table.id).is_some() {
+        return Ok(Some(AlterTable::SetReplication { replication: new, multi, partitioning }));
     }
     let (write, read) = (quorum(options, "write_quorum")?, quorum(options, "read_quorum")?);
     let action = AlterTable::SetQuorums {

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     base::{fiber, limits::PARTITIONS_MAX, sqlstate::SqlState, text, types::DataType, value::Value},
-    catalog::{Engine, Partitioning, RECORDS_COLUMNS},
+    catalog::{Engine, Partitioning, RECORDS_COLUMNS, ReplicationMode, Table, TableKind, auto},
     error::{Error, Result},
     sql::{
         bind::{BindContext, relation::located},
@@ -109,13 +109,16 @@ impl<'t> PlacementOptions<'t> {
     }
 
     /// The kind of partitioning. A ring hashes the partition key, so it agrees with PARTITION BY HASH.
-    fn partitioning(&self, strategy: Option<&'static str>) -> Result<&'static str> {
-        let kind = match (strategy, self.word("partitioning", &["hash", "ring", "range"])?) {
-            (Some(strategy), Some(kind)) if (strategy == "range") != (kind == "range") => {
+    fn partitioning(&self, strategy: Option<&'static str>, default: &'static str) -> Result<&'static str> {
+        let kind = match (strategy, self.word("partitioning", &["hash", "ring", "range", "auto"])?) {
+            (Some(strategy), Some(kind)) if (strategy == "range") != matches!(kind, "range" | "auto") => {
                 let message = format!("partitioning = '{kind}' contradicts PARTITION BY {}", strategy.to_uppercase());
-                return Err(invalid(message, "PARTITION BY HASH goes with 'hash' and 'ring', and RANGE with 'range'."));
+                return Err(invalid(
+                    message,
+                    "PARTITION BY HASH goes with 'hash' and 'ring', and RANGE with 'range' and 'auto'.",
+                ));
             }
-            (strategy, kind) => kind.or(strategy).unwrap_or("hash"),
+            (strategy, kind) => kind.or(strategy).unwrap_or(default),
         };
         match PARTITIONING_OPTIONS.iter().find(|(name, owner)| *owner != kind && self.get(name).is_some()) {
             Some((name, owner)) => Err(invalid(
@@ -140,39 +143,91 @@ pub(super) fn place_table(
     let is_namespace = context.catalog.namespace_schema() == Some(table.schema)
         && names.take(RECORDS_COLUMNS.len()).eq(RECORDS_COLUMNS);
     modes::replicate(options, is_namespace, table)?;
-    let kind = options.partitioning(clause.map(|(strategy, _)| strategy))?;
+    let mode = table.placement.replication.mode;
+    let is_auto = auto::is_default_in(context.catalog, table.schema)
+        && table.kind != TableKind::Temporary
+        && mode == ReplicationMode::Raft
+        && !is_namespace
+        && options.get("partitions").is_none();
+    let kind = options.partitioning(clause.map(|(strategy, _)| strategy), if is_auto { "auto" } else { "hash" })?;
     table.partition_columns = clause.map(|(_, columns)| partition_columns(columns, table)).transpose()?;
-    let partitioning = match kind {
-        "range" => {
-            let first = table.primary_key.as_ref().and_then(|(_, key)| table.columns.get(*key.first()?));
-            let first = first.ok_or_else(|| no_primary_key(table))?;
-            let mut key = table
-                .primary_key
-                .iter()
-                .flat_map(|(_, key)| key)
-                .take(table.partition_columns.map_or(usize::MAX, usize::from));
-            if key.any(|&position| table.columns[position].data_type.kind.user_oid().is_some()) {
-                let error = Error::unsupported("range partitioning by an enum or composite type");
-                return Err(error.with_hint("Use PARTITION BY HASH."));
-            }
-            let column = BoundColumn::new(&first.name, first.data_type);
-            let bounds = options.get("bounds").map(|tree| encoded_bounds(context, source, tree, column)).transpose()?;
-            Partitioning::Range { bounds: bounds.unwrap_or_default() }
-        }
-        "ring" => {
-            let count = options.count("partitions_per_node", PARTITIONS_PER_NODE_MAX)?;
-            Partitioning::Ring { partitions_per_node: count.unwrap_or(PARTITIONS_PER_NODE_DEFAULT) }
-        }
-        _ => {
-            let default = table.placement.replication.mode.default_partitions();
-            Partitioning::Hash { partitions: options.count("partitions", PARTITIONS_MAX as u16)?.or(default) }
-        }
-    };
-    table.placement.partitioning = partitioning;
+    let key = table.primary_key.iter().flat_map(|(_, key)| key).map(|&position| &table.columns[position]);
+    let key = key.take(table.partition_columns.map_or(usize::MAX, usize::from));
+    let key = key.map(|column| BoundColumn::new(&column.name, column.data_type)).collect();
+    let subject = Subject { name: &table.name, key, mode, is_namespace };
+    table.placement.partitioning = partitioning(context, source, options, kind, &subject)?;
     if options.word("engine", &["lsm", "memory"])? == Some("memory") {
         table.engine = Engine::Memory;
     }
     Ok(())
+}
+
+/// The partitioning that ALTER TABLE … SET declares for a table that will have this mode. `None` if it names no other.
+pub(super) fn changed_partitioning(
+    context: &BindContext<'_>,
+    source: &SourceText,
+    table: &Table,
+    options: &PlacementOptions<'_>,
+    mode: ReplicationMode,
+) -> Result<Option<Partitioning>> {
+    let has_details = PARTITIONING_OPTIONS.iter().any(|(name, _)| options.get(name).is_some());
+    if !has_details && options.get("partitioning").is_none() {
+        return Ok(None);
+    }
+    let old = context.catalog.keyspace(table.keyspace).map_or("hash", |it| auto::partitioning_name(table, it));
+    let kind = options.partitioning(None, if table.is_auto && mode != ReplicationMode::Raft { "hash" } else { old })?;
+    let key = table.partition_positions().map(|position| &table.columns[position]);
+    let key = key.map(|column| BoundColumn::new(&column.name, column.data_type)).collect();
+    let subject = Subject { name: &table.name, key, mode, is_namespace: context.catalog.is_namespace(table) };
+    let new = partitioning(context, source, options, kind, &subject)?;
+    Ok((kind != old || has_details).then_some(new))
+}
+
+/// What decides which partitionings a table can have.
+struct Subject<'t> {
+    name: &'t str,
+    /// The partition key.
+    key: Vec<BoundColumn<'t>>,
+    mode: ReplicationMode,
+    is_namespace: bool,
+}
+
+/// A kind of partitioning with its options.
+fn partitioning(
+    context: &BindContext<'_>,
+    source: &SourceText,
+    options: &PlacementOptions<'_>,
+    kind: &str,
+    table: &Subject<'_>,
+) -> Result<Partitioning> {
+    match kind {
+        "auto" if table.mode != ReplicationMode::Raft => Err(invalid(
+            format!("partitioning = 'auto' does not apply to a table with replication = '{}'", table.mode.name()),
+            "It belongs to replication = 'raft'. Use 'hash' or 'range'.",
+        )),
+        "auto" if table.is_namespace => {
+            Err(Error::unsupported("partitioning = 'auto' for a key-value namespace")
+                .with_hint("Use 'hash' or 'range'."))
+        }
+        "auto" => Ok(Partitioning::Auto),
+        "range" => {
+            let first = *table.key.first().ok_or_else(|| no_primary_key(table.name))?;
+            if table.key.iter().any(|column| column.data_type.kind.user_oid().is_some()) {
+                let error = Error::unsupported("range partitioning by an enum or composite type");
+                return Err(error.with_hint("Use PARTITION BY HASH."));
+            }
+            let bounds = options.get("bounds").map(|tree| encoded_bounds(context, source, tree, first)).transpose()?;
+            Ok(Partitioning::Range { bounds: bounds.unwrap_or_default() })
+        }
+        "ring" => {
+            let count = options.count("partitions_per_node", PARTITIONS_PER_NODE_MAX)?;
+            Ok(Partitioning::Ring { partitions_per_node: count.unwrap_or(PARTITIONS_PER_NODE_DEFAULT) })
+        }
+        _ => {
+            let count = options.count("partitions", PARTITIONS_MAX as u16)?;
+            Ok(Partitioning::Hash { partitions: count.or(table.mode.default_partitions()) })
+        }
+    }
 }
 
 /// The encoded values of the option `bounds`.
@@ -274,7 +329,7 @@ fn partition_columns(columns: &[ast::FunctionArg], table: &CreateTable) -> Resul
     let unsupported = |error: Error| {
         Error::new(SqlState::FEATURE_NOT_SUPPORTED, error.message()).with_hint(error.hint().unwrap_or_default())
     };
-    let Some((_, key)) = &table.primary_key else { return Err(unsupported(no_primary_key(table))) };
+    let Some((_, key)) = &table.primary_key else { return Err(unsupported(no_primary_key(&table.name))) };
     let key: Vec<&str> = key.iter().map(|&position| table.columns[position].name.as_str()).collect();
     let is_named = |(column, name): (&ast::FunctionArg, &&str)| match column {
         ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ast::Expr::Identifier(column))) => {
@@ -291,8 +346,8 @@ fn partition_columns(columns: &[ast::FunctionArg], table: &CreateTable) -> Resul
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint))
 }
 
-fn no_primary_key(table: &CreateTable) -> Error {
-    let message = format!("table \"{}\" has no primary key to partition by", table.name);
+fn no_primary_key(table: &str) -> Error {
+    let message = format!("table \"{table}\" has no primary key to partition by");
     Error::new(SqlState::INVALID_TABLE_DEFINITION, message)
         .with_hint("Add a PRIMARY KEY that begins with the partition columns.")
 }

@@ -83,7 +83,7 @@ pub fn steps(context: &Context, contents: Contents) -> Result<Vec<Step>> {
 
 /// The options of CREATE DATABASE that a script cannot set, since it runs in a database that exists.
 fn creation_options(database: &Database) -> String {
-    let (defaults, locale) = (database.defaults.name(), database.shown_locale());
+    let (defaults, locale) = (database.preset().name(), database.shown_locale());
     let (provider, collate, ctype) = (locale.provider.name(), literal(&locale.collate), literal(&locale.ctype));
     let own = locale.name.map(|name| format!(" LOCALE_PROVIDER {provider} LOCALE {}", literal(&name)));
     format!("DEFAULTS {defaults} LC_COLLATE {collate} LC_CTYPE {ctype}{}", own.unwrap_or_default())

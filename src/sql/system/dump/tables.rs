@@ -30,7 +30,7 @@ pub fn table(dump: &mut Dump<'_>, table: &Table) -> Result<()> {
     let (catalog, name, object) =
         (viewer.catalog, viewer.qualified(table.schema, &table.name), Object::Table(table.id));
     let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table has no keyspace"))?;
-    let placement = show::placement(table, keyspace);
+    let placement = show::placement(catalog, table, keyspace);
     if let Some(view) = catalog.materialized_view(table.id) {
         let (target, (columns, query)) = (format!("MATERIALIZED VIEW {name}"), view_parts(viewer, view)?);
         dump.create(Phase::Relations, oid, format!("CREATE {target}{columns}{placement} AS\n{query}\n  WITH NO DATA"));
@@ -42,7 +42,7 @@ pub fn table(dump: &mut Dump<'_>, table: &Table) -> Result<()> {
         dump.comment(Address::of(oid), &format!("TABLE {name}"));
         rows::of_table(dump, table, &name);
     }
-    if keyspace.partitioner().is_ordered() && show::bound_literals(table, keyspace).contains(&None) {
+    if !table.is_auto && keyspace.partitioner().is_ordered() && show::bound_literals(table, keyspace).contains(&None) {
         dump.warn(format!("the bounds of {name} that are not a value of its first key column are left out"));
     }
     if table.salting().is_some() {

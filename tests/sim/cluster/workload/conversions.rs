@@ -12,13 +12,15 @@ const SETUP: [&str; 2] = [
     "CREATE TABLE IF NOT EXISTS converted (k INT PRIMARY KEY, v INT)",
     "CREATE INDEX IF NOT EXISTS converted_v ON converted (v)",
 ];
-const OPTIONS: [&str; 6] = [
+const OPTIONS: [&str; 8] = [
     "replication = 'raft', rf = 3",
     "replication = 'leader', rf = 3, sync_followers = 1",
     "replication = 'multi', rf = 3",
     "replication = 'multi', rf = 3, conflict = 'vector'",
     "replication = 'multi', rf = 3, conflict = 'crdt'",
     "rf = 4",
+    "replication = 'raft', partitioning = 'auto'",
+    "replication = 'raft', partitioning = 'range', bounds = '{100}'",
 ];
 const RAFT_TABLES: [&str; 5] = ["registers", "lists", "accounts", "events", "generations"];
 const PAUSE: Duration = Duration::from_millis(200);
