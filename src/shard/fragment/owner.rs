@@ -14,6 +14,7 @@ use crate::{
         Handling, Response, Router, Summary,
         calls::{self, FragmentCall, FragmentReply},
         peer::Peer,
+        probe::versions,
         slots::Slots,
     },
     tablet::{Tablet, confirm::Vouch},
@@ -103,12 +104,14 @@ impl Fragments {
             FragmentCall::ReadShort(call) => Handling::pending(super::short::read(tablet, call), |rows| {
                 Response::Fragment(FragmentReply::ReadShort(rows))
             }),
-            FragmentCall::ReadRange(call) => Handling::pending(super::range::serve(tablet, call), |entries| {
-                Response::Fragment(FragmentReply::ReadRange(entries))
-            }),
-            FragmentCall::ScanFirst(call) => Handling::pending(super::first::scan(tablet, call), |rows| {
-                Response::Fragment(FragmentReply::ScanFirst(rows))
-            }),
+            FragmentCall::Probe(call) => super::probe::serve(tablet, call, FragmentReply::Probe),
+            FragmentCall::ReadRange(call) => super::probe::serve(tablet, call.into(), FragmentReply::ReadRange),
+            FragmentCall::ScanFirst(call) => {
+                let limit = call.limit;
+                super::probe::serve(tablet, call.into(), move |reply| {
+                    FragmentReply::ScanFirst(reply.map(|reply| versions(&reply, limit)))
+                })
+            }
             FragmentCall::ChangeRow(calls::ChangeRow { key, change }) => {
                 tablet.start_change((key, change), Vouch::default(), FragmentReply::ChangeRow)
             }

@@ -79,8 +79,6 @@ pub(super) struct Position {
     pub range_entries_max: Option<usize>,
     /// Of a skip scan.
     pub skip: Option<Box<Skip>>,
-    /// It fails rather than read a block from the disk.
-    pub is_cached_only: bool,
     /// That of the scans that have ended.
     has_passed_newer: bool,
 }
@@ -164,9 +162,10 @@ impl Position {
         let direction = if self.reverse { Direction::Backward } else { Direction::Forward };
         loop {
             let scan = match (step, lane.scan.as_mut()) {
-                (Some(Step::Entry), _) => return Ok(()),
-                (Some(Step::Load), _) if self.is_cached_only => {
-                    return Err(Error::internal("a block is not in memory"));
+                (Some(Step::Entry), scan) => {
+                    let demand = parts[lane.part].tablet.transactions.demand();
+                    scan.into_iter().for_each(|scan| demand.count_read(scan.key()));
+                    return Ok(());
                 }
                 (Some(Step::Load), Some(scan)) => {
                     let tablet = &parts[lane.part].tablet;

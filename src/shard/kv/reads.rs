@@ -11,6 +11,10 @@
 //!   write was acknowledged which a second read of the batch misses. A transaction that one read misses on its tablet prepares there
 //!   after S, so it does not predate the batch on any other.
 //!
+//! The first argument is one about each key, so it holds for reads that follow each other, and for the absent keys of a range that a
+//! probe has found unchanged (`fragment/probe`). So entries of a global index, and the rows that are then read on other tablets, are a
+//! current snapshot too: a write that was acknowledged before the query, and that would change its result, has changed one of them.
+//!
 //! No clock is involved: timestamps are only compared with timestamps.
 
 use super::Kv;

@@ -26,6 +26,7 @@ pub mod own_rows;
 pub mod past_catalog;
 pub(crate) mod peer;
 mod plan;
+pub mod probe;
 pub mod reads;
 mod registry;
 mod request;

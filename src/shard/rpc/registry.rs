@@ -122,6 +122,9 @@ impl Registry {
                     let tablets = call.others.iter().map(|part| part.0).chain([tablet]);
                     self.mark_view(&mut call.request.view, tablets, may_expect);
                 }
+                FragmentCall::Probe(call) => {
+                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
+                }
                 FragmentCall::ReadRange(call) => {
                     self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
                 }

@@ -1,6 +1,6 @@
 //! Range reads: the tree's cursor with the transaction's own buffered writes laid over it.
 
-use super::{Failure, ReadView, Transactions, buffer::Own, state::Counters};
+use super::{Broken, Failure, ReadView, Transactions, buffer::Own, state::Counters};
 use crate::{
     base::time::Timestamp,
     error::Error,
@@ -71,6 +71,27 @@ impl Transactions {
     /// its snapshot, so it can go on after a handover, unless a commit in this range was still pending then.
     pub async fn resume_scan(&self, view: ReadView, range: Range, direction: Direction) -> Scan {
         self.open_scan(view, range, direction, view.snapshot != Timestamp::MAX).await
+    }
+
+    /// The tree's own cursor, for a reader that does not wait or yield while it has it. `None` if the range takes a [`Scan`]: a commit
+    /// in it is pending, the transaction has buffered writes in it, or the read fails.
+    #[inline]
+    pub(crate) fn try_cursor(&self, view: &ReadView, range: Range, direction: Direction) -> Option<Cursor> {
+        self.0.sequencer.saw(view.snapshot);
+        let has_written = |transaction| {
+            let (state, keys) = (self.0.state.borrow(), rest(&range, None, false));
+            state.readable(transaction).is_some_and(|open| open.buffer.next_in(keys, view.statement, false).is_some())
+        };
+        let is_pending = self.commit_in_range(view, &range).is_some() && !self.is_broken(Broken::ProbesPastCommits);
+        if is_pending || view.transaction.is_some_and(has_written) {
+            return None;
+        }
+        self.admit_snapshot(view.snapshot).ok()?;
+        self.check_leads().ok()?;
+        self.check_own_writes(view).ok()?;
+        let cursor = self.0.lsm.cursor(self.tree_view(view), range, direction);
+        self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
+        Some(cursor)
     }
 
     async fn open_scan(&self, view: ReadView, range: Range, direction: Direction, is_resumed: bool) -> Scan {

@@ -148,6 +148,8 @@ enum Input {
     Computed(usize),
     /// The key of the enclosing join, or this field of it.
     Joined(Option<usize>),
+    /// Each value of a range's list in turn, which takes the place of that key.
+    Listed,
 }
 
 /// The values of the inputs in one run.
@@ -363,7 +365,7 @@ impl Input {
             (Input::Given(operand), _) => operand.value(arguments.parameters),
             (Input::Computed(number), _) => arguments.computed.get(*number).unwrap_or(&Value::Null),
             (Input::Joined(Some(field)), Value::Record(fields)) => fields.get(*field).unwrap_or(&Value::Null),
-            (Input::Joined(_), key) => key,
+            (Input::Joined(_) | Input::Listed, key) => key,
         }
     }
 }

@@ -1,11 +1,18 @@
 //! A program's reads by key.
 
-use super::{Flow, Mode, Read, Run, Stop, steps::Rows};
+use super::{
+    Flow, Mode, Read, Run, Stop,
+    probes::{Probes, Replies},
+    range::rows_of,
+    steps::Rows,
+};
 use crate::{
     base::{
         batch::{Batch, Column},
         boxed::boxed,
         ids::TabletId,
+        join::try_join_all,
+        key::{PREFIX_BYTES, successor},
         limits::BATCH_BYTES,
         time::Timestamp,
         types::{DataType, TypeKind},
@@ -16,7 +23,11 @@ use crate::{
     error::Result,
     fragment::moves,
     kv::{Kv, reads, vouched},
-    rpc::calls::{self, Lookup},
+    rpc::{
+        Router,
+        calls::{self, Lookup},
+        probe::push_range,
+    },
     sql::{
         point::tablet_of,
         program::read::{Arguments, KeyRead, Source},
@@ -52,6 +63,12 @@ pub(super) async fn row_of_entry<'a>(
 ) -> Flow<Batch> {
     let (table, catalog, mut batch, mut row) = (&*source.table, run.catalog, source.batch(1), None);
     let index = table.index(source.index).ok_or(Stop::Declined)?;
+    if index.keyspace.is_some()
+        && saves_call(run, source, tablet)
+        && let Ok(batch) = boxed(probe_entry(run, source, (tablet, &key))).await
+    {
+        return Ok(batch);
+    }
     let read = |value: &[u8]| match &source.covered {
         Some(covered) => covered.push(&key, value, &mut batch),
         None => tablet_of(table, table.entry_row_key(index, value), catalog).map(|found| row = Some(found)),
@@ -62,6 +79,28 @@ pub(super) async fn row_of_entry<'a>(
     get(run, table, (tablet, &key), |row| source.push(row, &mut batch)).await?;
     // The general plan reports an entry without a row.
     if batch.rows == 0 { Err(Stop::Declined) } else { Ok(batch) }
+}
+
+/// Whether another core has both an entry of a unique index and its row, and one probe may read them.
+fn saves_call(run: &Run<'_>, source: &Source, tablet: TabletId) -> bool {
+    matches!(run.mode, Mode::Leaders | Mode::Latest { has_newer: false, .. })
+        && source.covered.is_none()
+        && run.catalog.keyspace(source.table.keyspace).is_some_and(|rows| rows.only_tablet() == Some(tablet))
+        && run.shard.router().tablets().peek(tablet).is_none()
+        && reads::is_available(run.shard.kv())
+}
+
+async fn probe_entry<'a>(run: &mut Run<'a>, source: &'a Source, (tablet, key): (TabletId, &[u8])) -> Flow<Batch> {
+    let (mut probes, mut replies) = (Probes::new(run, source, 1)?, Replies::default());
+    let columns = &key[PREFIX_BYTES..];
+    probes.add_tablet(tablet);
+    push_range(columns, Some(&successor(columns)), &mut probes.call.ranges);
+    let found = probes.first(run, &mut replies).await?;
+    let batch = rows_of(run, &probes, &found).await?;
+    if let Mode::Latest { has_read, .. } = &mut run.mode {
+        *has_read = true;
+    }
+    Ok(batch)
 }
 
 /// Gives the value of a key to `read`, if it has one. Returns whether the transaction has written the key.
@@ -142,7 +181,7 @@ pub(super) async fn partners<'a>(
     arguments: Arguments<'_>,
     joined: &[Value],
 ) -> Flow<Rows> {
-    let keyspace = run.keyspace(&source.table)?;
+    let keyspace = run.keyspace(source)?;
     let located = joined.iter().map(|joined| read.locate(Arguments { joined, ..arguments }, keyspace));
     let (origins, keys): (Vec<u32>, Vec<_>) = (0_u32..).zip(located).filter_map(|(row, key)| Some((row, key?))).unzip();
     let mut rows = Rows::of(source.batch(keys.len()));
@@ -165,6 +204,18 @@ pub(super) async fn get_many(run: &Run<'_>, table: &Table, keys: &[(TabletId, Ve
         values[place] = value;
         if bytes > BATCH_BYTES { Err(Stop::TooLong) } else { Ok(()) }
     };
+    let ignores_newer = run.shard.transactions().is_broken(Broken::IgnoresNewerRows);
+    if matches!(run.mode, Mode::Latest { .. }) {
+        for (place, fetched) in
+            boxed(reads::fetch(run.shard.kv(), batch_view(&view, true), keys)).await.into_iter().enumerate()
+        {
+            keep(
+                place,
+                fetched.filter(|it| it.changed <= view.snapshot || ignores_newer).ok_or(Stop::Declined)?.value,
+            )?;
+        }
+        return Ok(values);
+    }
     for (place, (tablet, key)) in keys.iter().enumerate() {
         match router.try_read(*tablet, &view, key, <[u8]>::to_vec)? {
             LocalRead::Committed(value) | LocalRead::Own(value) => keep(place, value)?,
@@ -172,11 +223,10 @@ pub(super) async fn get_many(run: &Run<'_>, table: &Table, keys: &[(TabletId, Ve
             LocalRead::WouldWait => missing.push(place),
         }
     }
-    let keys_at = |places: &[usize]| Vec::from_iter(places.iter().map(|place| keys[*place].clone()));
-    // A batch of keys does not see the transaction's own writes.
-    if !missing.is_empty() && view.transaction.is_none() {
-        let is_latest = run.shard.transactions().is_broken(Broken::IgnoresNewerRows);
-        let fetched = boxed(reads::fetch(run.shard.kv(), batch_view(&view, is_latest), &keys_at(&missing))).await;
+    // A batch of keys saves calls and read barriers in a cluster. It does not see the transaction's own writes.
+    if !missing.is_empty() && view.transaction.is_none() && router.has_other_nodes() {
+        let wanted = Vec::from_iter(missing.iter().map(|place| keys[*place].clone()));
+        let fetched = boxed(reads::fetch(run.shard.kv(), batch_view(&view, ignores_newer), &wanted)).await;
         for (place, fetched) in std::mem::take(&mut missing).into_iter().zip(fetched) {
             match fetched {
                 Some(fetched) => keep(place, fetched.value)?,
@@ -185,11 +235,28 @@ pub(super) async fn get_many(run: &Run<'_>, table: &Table, keys: &[(TabletId, Ve
         }
     }
     if !missing.is_empty() {
-        let rest = boxed(router.get_prefix(view, &keys_at(&missing))).await?;
-        if rest.len() < missing.len() {
-            return Err(Stop::TooLong);
-        }
-        missing.into_iter().zip(rest).try_for_each(|(place, value)| keep(place, value))?;
+        missing.sort_unstable_by_key(|place| (keys[*place].0, *place));
+        let tablets = missing.chunk_by(|one, other| keys[*one].0 == keys[*other].0);
+        let rest =
+            try_join_all(tablets.map(|places| Box::pin(get_at_tablet(router, &view, keys, places))).collect()).await?;
+        missing.iter().zip(rest.into_iter().flatten()).try_for_each(|(place, value)| keep(*place, value))?;
     }
     Ok(values)
+}
+
+/// The values of the keys at some places, which have the same tablet.
+async fn get_at_tablet(
+    router: &Router,
+    view: &ReadView,
+    keys: &[(TabletId, Vec<u8>)],
+    places: &[usize],
+) -> Flow<Vec<Option<Vec<u8>>>> {
+    let (tablet, key) = &keys[places[0]];
+    if places.len() == 1 {
+        // The tablet answers this call without a future.
+        return Ok(vec![router.call(*tablet, calls::Get { view: *view, key: key.clone() }).await?.into_value()]);
+    }
+    let keys = places.iter().map(|place| keys[*place].1.clone()).collect();
+    let values = router.call(*tablet, calls::GetMany { view: *view, keys }).await?;
+    if values.len() == places.len() { Ok(values) } else { Err(Stop::TooLong) }
 }

@@ -3,12 +3,13 @@
 use super::{
     Flow, Mode, Read, Reads, Run, Stop,
     keys::get_many,
-    range::{SHORT_ENTRIES_MAX, ask, merge},
+    probes::{Probes, Replies},
+    range::SHORT_ENTRIES_MAX,
     steps::{self, Rows},
 };
 use crate::{
     base::{join::try_join_all, key::prefix_end, limits::BATCH_BYTES, value::Value},
-    rpc::calls::ReadRange,
+    rpc::probe::push_range,
     sql::{
         expr::Expr,
         inverted::{Search, key_column},
@@ -27,7 +28,7 @@ pub(super) async fn keys<'a>(
     arguments: Arguments<'_>,
     joined: &[Value],
 ) -> Flow<Rows> {
-    let (keyspace, mut keys, mut origins) = (run.keyspace(&source.table)?, Vec::new(), Vec::new());
+    let (keyspace, mut keys, mut origins) = (run.keyspace(source)?, Vec::new(), Vec::new());
     let each = if list.is_joined { joined } else { std::slice::from_ref(&Value::Null) };
     for (origin, joined) in (0_u32..).zip(each) {
         // Nothing has been read yet, so a long list is no reason to pause the program.
@@ -55,27 +56,16 @@ pub(super) async fn keys<'a>(
 
 /// The rows that may meet the condition of a GIN index, if that looks for a single token.
 pub(super) async fn token<'a>(run: &mut Run<'a>, source: &'a Source, condition: &Expr) -> Flow<Rows> {
-    let (table, keyspace) = (&*source.table, run.keyspace(&source.table)?);
+    let table = &*source.table;
     let index = table.index(source.index).ok_or(Stop::Declined)?;
     let Search::Item(token) = run.evaluate(|context| Ok(search(condition, table, index, context))).await? else {
         return Err(Stop::TooLong);
     };
     let start = key_column(&token);
-    let call = ReadRange {
-        view: run.view.of_table(table),
-        storage: table.storage,
-        index: source.index,
-        parts: keyspace.tablets().map(|(tablet, positions)| (tablet, positions.clone())).collect(),
-        followers: Vec::new(),
-        end: prefix_end(&start),
-        start,
-        limit: TOKEN_ENTRIES_MAX as u32,
-        reverse: false,
-        wants_rows: true,
-        must_be_latest: false,
-    };
-    let replies = ask(run, (source, keyspace), &call).await?;
-    let found = merge(&replies, false, TOKEN_ENTRIES_MAX);
+    let (mut probes, mut replies) = (Probes::new(run, source, TOKEN_ENTRIES_MAX)?, Replies::default());
+    probes.add_all_tablets();
+    push_range(&start, prefix_end(&start).as_deref(), &mut probes.call.ranges);
+    let found = probes.first(run, &mut replies).await?;
     if found.len() == TOKEN_ENTRIES_MAX {
         return Err(Stop::TooLong);
     }

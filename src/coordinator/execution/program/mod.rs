@@ -7,6 +7,7 @@
 mod keys;
 mod lists;
 mod neighbours;
+mod probes;
 mod range;
 pub(super) mod scan;
 mod steps;
@@ -62,7 +63,7 @@ type Flow<T> = std::result::Result<T, Stop>;
 
 /// Where a run gets its rows.
 pub(super) enum Mode<'a> {
-    /// From the memory of this core, or not at all.
+    /// From the memory of this core, or not at all. Only for reads of single keys.
     Cached,
     Leaders,
     /// From the tablet that had the row of a point read at the snapshot, after another has refused it.
@@ -131,9 +132,10 @@ impl<'a> Run<'a> {
         Err(Stop::Declined)
     }
 
+    /// The keyspace of the index that a source reads.
     #[inline]
-    fn keyspace(&self, table: &Table) -> Result<&'a Keyspace> {
-        let keyspace = self.catalog.keyspace(table.keyspace).map(Arc::as_ref);
+    fn keyspace(&self, source: &Source) -> Result<&'a Keyspace> {
+        let keyspace = self.catalog.keyspace(source.table.keyspace_of(source.index)).map(Arc::as_ref);
         keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))
     }
 

@@ -4,11 +4,13 @@
 //! inserted together, and have neighbouring keys. So a long chain fetches a row together with those that follow it, for as long as
 //! it goes on to use them. All are read at the query's view, and only those that are used count as reads of the transaction.
 
-use super::{Run, range::ask_cores};
+use super::{
+    Run,
+    probes::{Probes, ask},
+};
 use crate::{
     base::{boxed::boxed, ids::TabletId, key::PREFIX_BYTES, limits::BATCH_BYTES},
-    fragment::range::entries,
-    rpc::calls::ReadRange,
+    rpc::probe::{entries, push_range},
     sql::{
         execute::memory::{Budget, Held},
         program::read::Source,
@@ -115,27 +117,17 @@ impl Window {
         (count, reverse): (usize, bool),
     ) -> Option<Window> {
         let (table, columns) = (&*source.table, key.get(PREFIX_BYTES..)?);
-        let keyspace = run.keyspace(table).ok()?;
+        let mut probes = Probes::new(run, source, count).ok()?;
         // Other cores do not know a temporary table, and each bucket would take a cursor.
-        if table.id.is_temporary() || keyspace.partitioner().buckets() > 1 {
+        if table.id.is_temporary() || probes.layout.entries.partitioner().buckets() > 1 {
             return None;
         }
         let (start, end) =
             if reverse { (Vec::new(), Some([columns, &[0]].concat())) } else { (columns.to_vec(), None) };
-        let call = ReadRange {
-            view: run.view.of_table(table),
-            storage: table.storage,
-            index: source.index,
-            parts: vec![(tablet, keyspace.owned_by(tablet))],
-            followers: Vec::new(),
-            start,
-            end,
-            limit: count as u32,
-            reverse,
-            wants_rows: false,
-            must_be_latest: false,
-        };
-        let reply = ask_cores(run, (source, keyspace), &call).await.ok()?.pop()?;
+        probes.add_tablet(tablet);
+        probes.call.reverse = reverse;
+        push_range(&start, end.as_deref(), &mut probes.call.ranges);
+        let reply = ask(run, probes.layout, probes.call).await.ok()?;
         let mut rows = Vec::from_iter(entries(&reply).map(|(key, row)| (key.to_vec(), row.to_vec())));
         if reverse {
             rows.reverse();

@@ -6,7 +6,8 @@
 use super::{
     Flow, Mode, Reads, Run, Stop,
     keys::{get, get_many},
-    range::{SHORT_ENTRIES_MAX, ask, merge, row_keys},
+    probes::{Probes, Replies},
+    range::{SHORT_ENTRIES_MAX, row_keys, rows_of},
     steps::pick,
 };
 use crate::{
@@ -20,8 +21,8 @@ use crate::{
     },
     catalog::Keyspace,
     coordinator::execution::query::short::{KEYS_MAX, are_few, are_narrow},
-    fragment::{range::entries, ranges::has_whole_keys},
-    rpc::calls::ReadRange,
+    fragment::ranges::has_whole_keys,
+    rpc::probe::{Entry, push_range},
     shard::Shard,
     sql::{
         expr::{Context, project_at_once, select_at_once},
@@ -41,7 +42,7 @@ pub(crate) enum Extent {
     Keys,
     /// All of one range, unless it proves long.
     Range,
-    /// About so many at the start of one range, and no more of any tablet.
+    /// So many at the start of one range, and no more of any tablet.
     First(usize),
 }
 
@@ -87,7 +88,7 @@ pub(crate) async fn read(
     let source = Source::of_several(scan)?;
     let (catalog, parameters, reads) = (&*context.session.catalog, &context.parameters[..], Reads::default());
     let mut run = Run { shard, catalog, parameters, context: Some(context), view, mode: Mode::Leaders, reads };
-    let (keyspace, columns) = (run.keyspace(&scan.table).ok()?, key_columns(&scan.table, scan.index).ok()?);
+    let (keyspace, columns) = (run.keyspace(&source).ok()?, key_columns(&scan.table, scan.index).ok()?);
     let spans = run.evaluate(|context| spans(&scan.bounds, &columns, context)).await.ok()?.unwrap_or_default();
     let reading = Reading { scan, source: &source, keyspace, targets };
     let found = match (extent, &spans[..]) {
@@ -174,14 +175,11 @@ impl<'a> Reading<'a> {
         self.scan.with_key.then(|| Column::with_capacity(DataType::of(TypeKind::Bytea), rows))
     }
 
-    /// The rows of a span, or about so many of its first.
+    /// The rows of a span, or so many of its first.
     async fn range(&self, run: &mut Run<'a>, span: &Span, first: Option<usize>) -> Flow<Found> {
         let (table, index) = (&*self.scan.table, self.scan.index);
-        let wants_rows = self.source.covered.is_none() && !table.is_placed_by_own_columns(index);
-        // The reply would have the row in place of the entry's value, which in a unique index is the row's key.
-        let lacks_key = wants_rows && table.index(index).is_some_and(|index| index.unique);
         // A fragment seeks only in the bucket of a partition key, and counts its first rows bucket by bucket.
-        if self.keyspace.partitioner().buckets() > 1 || self.scan.with_key && (lacks_key || self.scan.covered) {
+        if self.keyspace.partitioner().buckets() > 1 || self.scan.with_key && self.scan.covered {
             return Err(Stop::Declined);
         }
         let (start, end) = match span.range(&[]) {
@@ -189,37 +187,28 @@ impl<'a> Reading<'a> {
             (Bound::Included(start), Bound::Unbounded) => (start, None),
             _ => return Err(Stop::Declined),
         };
-        let limit = first.map_or(SHORT_ENTRIES_MAX, |rows| share(rows, self.targets.len()));
-        let call = ReadRange {
-            view: run.view.of_table(table),
-            storage: table.storage,
-            index,
-            parts: self.targets.iter().map(|target| (target.tablet, target.positions.clone())).collect(),
-            followers: Vec::new(),
-            start,
-            end,
-            limit: limit as u32,
-            reverse: self.scan.reverse,
-            wants_rows,
-            must_be_latest: false,
+        let limit = first.unwrap_or(SHORT_ENTRIES_MAX);
+        let (mut probes, mut replies) = (Probes::new(run, self.source, limit)?, Replies::default());
+        (probes.is_page, probes.call.reverse) = (first.is_some(), self.scan.reverse);
+        // The reply would have the row in place of the entry's value, which in a unique index is the row's key.
+        probes.call.wants_rows &= !(self.scan.with_key && table.is_placed_by_own_columns(index));
+        probes.call.parts.extend(self.targets.iter().map(|target| (target.tablet, target.positions.clone())));
+        push_range(&start, end.as_deref(), &mut probes.call.ranges);
+        let found = probes.first(run, &mut replies).await?;
+        let is_partial = found.len() == limit;
+        let batch = match self.scan.with_key {
+            _ if is_partial && first.is_none() => return Err(Stop::TooLong),
+            true => self.rows_with_keys(run, &probes, &found).await?,
+            false => rows_of(run, &probes, &found).await?,
         };
-        let replies = ask(run, (self.source, self.keyspace), &call).await?;
-        let (found, is_partial) = without_gaps(&replies, (limit, call.reverse), first.unwrap_or(SHORT_ENTRIES_MAX));
-        if is_partial && first.is_none() {
-            return Err(Stop::TooLong);
-        }
-        Ok(Found { batch: self.rows_of(run, &found, wants_rows).await?, is_partial })
+        Ok(Found { batch, is_partial })
     }
 
-    /// The rows of entries. With `has_rows`, the entries of an index have them in place of their values.
-    async fn rows_of(&self, run: &mut Run<'_>, found: &[(&[u8], &[u8])], has_rows: bool) -> Flow<Batch> {
+    /// The rows of entries, with their keys as a last column.
+    async fn rows_with_keys(&self, run: &mut Run<'_>, probes: &Probes<'_>, found: &[Entry<'_>]) -> Flow<Batch> {
         let (source, is_primary) = (self.source, self.source.index == IndexId::PRIMARY);
-        if source.covered.is_some() {
-            return Ok(source.decode_entries(found)?);
-        }
-        let needs_keys = !is_primary && (!has_rows || source.with_key);
-        let keys = if needs_keys { row_keys((source, self.keyspace), found)? } else { Vec::new() };
-        if !is_primary && !has_rows {
+        let keys = if is_primary { Vec::new() } else { row_keys((source, probes.layout.rows), found.iter().copied())? };
+        if !is_primary && !probes.call.wants_rows {
             // A fragment reports an entry without a row.
             let batch = self.look_up(run, &keys).await?;
             return if batch.rows == found.len() { Ok(batch) } else { Err(Stop::Declined) };
@@ -232,50 +221,5 @@ impl<'a> Reading<'a> {
             batch.columns.push(column);
         }
         Ok(batch)
-    }
-}
-
-/// How many of the first `rows` entries one of so many tablets is unlikely to exceed: its part, and about two standard deviations.
-fn share(rows: usize, tablets: usize) -> usize {
-    let tablets = tablets.max(1);
-    let part = rows.div_ceil(tablets);
-    let variance = (part * (tablets - 1)).div_ceil(tablets);
-    (part + 2 * variance.isqrt()).min(rows)
-}
-
-/// The first entries of a range, `wanted` at most, from replies of up to `limit` entries. Also tells whether it may have more.
-fn without_gaps(replies: &[Vec<u8>], (limit, reverse): (usize, bool), wanted: usize) -> (Vec<(&[u8], &[u8])>, bool) {
-    let mut found = merge(replies, reverse, usize::MAX);
-    // Behind the end of a full reply, entries of its core may be missing.
-    let ends = Vec::from_iter(replies.iter().filter_map(|reply| entries(reply).nth(limit - 1)).map(|(key, _)| key));
-    let certain = found.iter().position(|(key, _)| ends.contains(key)).map(|last| last + 1);
-    let is_partial = certain.is_some() || found.len() > wanted;
-    found.truncate(certain.map_or(wanted, |certain| certain.min(wanted)));
-    (found, is_partial)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn reply(numbers: &[u8]) -> Vec<u8> {
-        let entry = |number: &u8| {
-            let key = [&[0; key::PREFIX_BYTES][..], &[*number]].concat();
-            [&(key.len() as u32).to_le_bytes()[..], &key, &[0; 4]].concat()
-        };
-        numbers.iter().flat_map(entry).collect()
-    }
-
-    #[test]
-    fn entries_count_only_up_to_the_end_of_the_first_full_reply() {
-        let first = |lists: [&[u8]; 2], reverse, wanted| {
-            let replies = lists.map(reply);
-            let (found, is_partial) = without_gaps(&replies, (3, reverse), wanted);
-            (Vec::from_iter(found.iter().map(|(key, _)| key[key::PREFIX_BYTES])), is_partial)
-        };
-        assert_eq!(first([&[1, 2, 4], &[3, 7, 9]], false, 5), (vec![1, 2, 3, 4], true));
-        assert_eq!(first([&[9, 8, 6], &[7, 1]], true, 5), (vec![9, 8, 7, 6], true));
-        assert_eq!(first([&[1, 5], &[3, 7]], false, 5), (vec![1, 3, 5, 7], false));
-        assert_eq!(first([&[1, 5], &[3, 7]], false, 3), (vec![1, 3, 5], true));
     }
 }

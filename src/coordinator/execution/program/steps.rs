@@ -68,7 +68,7 @@ pub(super) async fn chain<'a>(run: &mut Run<'a>, chain: &'a Chain, joined: &[Val
         Access::Token(condition) => boxed(lists::token(run, source, condition)).await?,
         Access::Union(parts) => boxed(lists::union(run, parts, joined)).await?,
         Access::Key(key) if joined.len() > 1 => boxed(keys::partners(run, (source, key), arguments, joined)).await?,
-        Access::Key(key) => match key.locate(arguments, run.keyspace(&source.table)?) {
+        Access::Key(key) => match key.locate(arguments, run.keyspace(source)?) {
             None => Rows::default(),
             Some(key) if source.index == IndexId::PRIMARY => Rows::of(keys::row(run, source, key).await?),
             Some(key) => Rows::of(keys::row_of_entry(run, source, key).await?),

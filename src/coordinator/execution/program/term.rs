@@ -188,7 +188,7 @@ impl<'a> Walk<'a> {
         let (source, mut is_found) = (&join.right.source, false);
         let joined = one_row.value(lookup, (row, &[]), context).ok_or(Stop::Declined)?;
         let arguments = Arguments { joined: &joined, ..Arguments::of(run.parameters) };
-        if let Some((tablet, key)) = read.locate(arguments, run.keyspace(&source.table)?) {
+        if let Some((tablet, key)) = read.locate(arguments, run.keyspace(source)?) {
             let mut decode = |stored: &[u8]| source.decode(stored, partner).map(|()| is_found = true);
             let is_own = match neighbours[step].row(run, source, (tablet, &key)).await {
                 Some(stored) => decode(stored).map(|()| false)?,

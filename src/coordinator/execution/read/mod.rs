@@ -41,7 +41,8 @@ pub fn is_read(statement: &Statement) -> bool {
 }
 
 /// The rows of a program that needs no context, if they are in the memory of this core. A batch without rows may have any columns.
-/// It is pending if they are not, and `None` for any other statement. Both go through [`start_read`], which also reports any error.
+/// It is pending if they are not or are unlikely to be, and `None` for any other statement. Both go through [`start_read`], which also
+/// reports any error.
 pub fn try_read(execution: &mut Execution<'_>, statement: &Admitted, parameters: &[Value]) -> Poll<Option<Batch>> {
     let program =
         program::of(statement).filter(|program| program.is_plain && !program.evaluates && !program.reads_lists);
@@ -53,6 +54,9 @@ pub fn try_read(execution: &mut Execution<'_>, statement: &Admitted, parameters:
         && (!program.may_prove_long() || !program.is_paused() && may_read_ranges(execution));
     if !is_possible {
         return Poll::Ready(None);
+    } else if program.may_prove_long() || core.shard.count() > 1 && lone_program(execution, statement).is_some() {
+        // Another core is likely to have a row, and `read_alone` would repeat the work up to there.
+        return Poll::Pending;
     }
     execution.state.visibility.start(execution.connection.kv().map_or(0, |open| open.statement()));
     let catalog = execution.connection.catalog();
@@ -66,6 +70,36 @@ pub fn try_read(execution: &mut Execution<'_>, statement: &Admitted, parameters:
     };
     finish(execution, run, !is_alone, None);
     Poll::Ready(Some(rows))
+}
+
+/// The program of a statement for which [`try_read`] is pending, if [`read_alone`] may run it. A single node has no leader to wait
+/// for, so a run that fails there has taken little time.
+#[inline]
+pub fn lone_program<'s>(execution: &Execution<'_>, statement: &'s Admitted) -> Option<&'s ReadProgram> {
+    let is_single = !execution.connection.core.shard.router().has_other_nodes();
+    program::of(statement).filter(|program| is_single && is_alone(execution, program))
+}
+
+/// The rows of such a program, without a context or the state for retries. It sets `has_waited` unless they were in the memory of
+/// this core. After `None` nothing has happened.
+pub async fn read_alone(
+    execution: &mut Execution<'_>,
+    program: &ReadProgram,
+    parameters: &[Value],
+    has_waited: &mut bool,
+) -> Option<Batch> {
+    let (core, catalog) = (execution.connection.core.clone(), execution.connection.catalog());
+    execution.state.visibility.start(0);
+    let (view, _snapshot) = view_of(execution, program, true);
+    let (mode, reads) = (Mode::Leaders, Reads::default());
+    let mut run = Run { shard: &core.shard, catalog: &catalog, parameters, context: None, view, mode, reads };
+    let cancelled = async {
+        *has_waited = true;
+        Err(Stop::Failed(execution.connection.cancel.requested().await))
+    };
+    let rows = futures_lite::future::or(pin!(run.rows(program)), cancelled).await.ok()?;
+    finish(execution, run, false, None);
+    Some(rows)
 }
 
 /// Starts a read.

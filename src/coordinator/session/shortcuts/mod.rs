@@ -5,7 +5,7 @@
 //! | Reads of stored columns by key that make up whole transactions | `point_reads.rs` |
 //! | Reads, locks and changes by key within one transaction | `batch.rs`, `dml/batch.rs` |
 //! | Other short queries of a pipeline | `execution/read/pipelined.rs` |
-//! | A query by keys that needs no timestamp oracle, or whose rows are in this core's memory | `execution/read/mod.rs` |
+//! | A row program that needs no timestamp oracle, is a whole transaction on a single node, or finds its keys in this core's memory | `execution/read/mod.rs` |
 //!
 //! Each runs only admitted statements. One that declines has had no effect, and the statement takes the general path.
 
@@ -20,7 +20,7 @@ use crate::{
         Execution,
         admission::{Admitted, Clock, admit, ahead::admit_ahead},
         query::kept::Kept,
-        read::{pipelined::QueriesAhead, read_without_oracle, try_read},
+        read::{lone_program, pipelined::QueriesAhead, read_alone, read_without_oracle, try_read},
     },
     error::Result,
 };
@@ -49,7 +49,8 @@ impl Shortcuts {
     }
 
     /// Announces the statements that directly follow the next one.
-    pub fn expect(&mut self, reach: Reach, following: Following) {
+    pub fn expect(&mut self, reach: Reach, mut following: Following) {
+        following.iter_mut().for_each(|(prepared, values)| prepared.add_literals(values));
         self.expected = (!following.is_empty()).then_some((reach, following));
     }
 
@@ -95,13 +96,31 @@ pub(super) async fn answer_or_admit(
         statement = boxed(admit(&mut session.execution(), prepared.plan(), values, entry)).await?;
     }
     if prepared.is_query() {
-        match try_read(&mut session.execution(), &statement, values) {
-            Poll::Pending => session.shortcuts.has_waited = true,
-            Poll::Ready(None) => {}
-            Poll::Ready(rows) => {
-                session.run = few_rows(session, rows)?;
-                return Ok(ControlFlow::Break(Started::Rows(prepared.fields_of(&statement))));
-            }
+        let Session { connection, state, shortcuts, .. } = &mut *session;
+        let execution = &mut Execution { connection, state };
+        let rows = match try_read(execution, &statement, values) {
+            Poll::Ready(rows) => rows,
+            Poll::Pending => match lone_program(execution, &statement) {
+                Some(program) => {
+                    let rows = boxed(read_alone(execution, program, values, &mut shortcuts.has_waited)).await;
+                    // The run may have waited for a schema change, which the next snapshot would see.
+                    if rows.is_none()
+                        && session.state.admission.catalog() != session.connection.committed_catalog_version()
+                    {
+                        let entry = session.entry(Clock::AsNeeded);
+                        statement = boxed(admit(&mut session.execution(), prepared.plan(), values, entry)).await?;
+                    }
+                    rows
+                }
+                None => {
+                    shortcuts.has_waited = true;
+                    None
+                }
+            },
+        };
+        if rows.is_some() {
+            session.run = few_rows(session, rows)?;
+            return Ok(ControlFlow::Break(Started::Rows(prepared.fields_of(&statement))));
         }
     }
     Ok(ControlFlow::Continue(statement))

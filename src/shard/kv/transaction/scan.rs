@@ -18,8 +18,8 @@ use crate::{
     kv::{followers::FollowerRoutes, quorum::Quorums},
     rpc::{
         Router,
-        calls::{ScanFirst, ScanVersions, Version},
-        reads::follower_terms,
+        calls::{Probe, ScanVersions, Version},
+        probe,
     },
     txn::{ReadView, Span},
 };
@@ -171,11 +171,12 @@ impl Scan<'_> {
         limit: u32,
     ) -> Result<(Vec<Version>, bool), Vec<TabletId>> {
         let tablets: Vec<TabletId> = parts.iter().map(|(tablet, _)| *tablet).collect();
-        let Some((seat, tablet)) = seat.zip(tablets.first().copied()) else { return Err(tablets) };
-        let (start, end) = (start.to_vec(), end.map(<[u8]>::to_vec));
-        let (followers, storage) = (follower_terms(self.router, &parts), self.table.storage);
-        let call = ScanFirst { view: self.view, storage, index: self.index, parts, followers, start, end, limit };
-        self.router.call_at(seat, tablet, call).await.ok().flatten().ok_or(tablets)
+        let Some(seat) = seat else { return Err(tablets) };
+        let mut call = Probe::new(self.view, self.table.storage, self.index, limit);
+        (call.parts, call.wants_versions) = (parts, true);
+        probe::push_range(start, end, &mut call.ranges);
+        let reply = probe::send(self.router, seat, call).await.ok().flatten();
+        reply.map(|reply| probe::versions(&reply, limit)).ok_or(tablets)
     }
 
     /// The range of one partition key, from a primary key on.

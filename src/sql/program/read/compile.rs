@@ -2,6 +2,7 @@
 
 use super::{
     Access, Chain, Input, Join, KeyList, KeyRead, Limit, OneRow, RangeRead, ReadProgram, Route, Source, Step, Term,
+    key_list::choices,
     range::{End, PartitionKey},
 };
 use crate::{
@@ -248,7 +249,7 @@ impl<'a> Compiler<'a> {
             join.takes_several_rows().then_some(())?;
         }
         if let Access::Range(range) = &mut chain.access {
-            range.has_lookups = true;
+            (range.has_lookups, range.has_join) = (true, true);
         }
         chain.steps.push(Step::Join(join));
         Some(chain)
@@ -309,6 +310,9 @@ impl<'a> Compiler<'a> {
         let joined = |is_row_key: bool| JoinedKey::new(scan, above.slot.filter(|_| is_row_key || self.is_term));
         let (of_key, of_range) = (joined(index == IndexId::PRIMARY), joined(false));
         let access = match KeyFormat::new(table, index) {
+            _ if above.slot.is_none() && self.lists_ranges(scan) => {
+                Access::Range(Box::new(self.range((scan, of_range), above, &mut computed)?))
+            }
             _ if scan.bounds.iter().any(is_list) => self.list(scan, above, &mut computed)?,
             Some(format) if is_unique && is_equal && format.width() == scan.bounds.len() => {
                 Access::Key(KeyRead { format, inputs: self.key(scan, of_key, &mut computed)? })
@@ -329,7 +333,18 @@ impl<'a> Compiler<'a> {
         (is_one || has_short_defaults(&source)).then_some(Chain { source, access, steps })
     }
 
-    /// The access of a scan with a list or a search among its bounds.
+    /// Whether one column of a scan has a list, whose values give ranges rather than whole primary keys.
+    fn lists_ranges(&self, scan: &Scan) -> bool {
+        let mut lists = scan.bounds.iter().filter(|bound| is_list(bound));
+        let fixed = scan.bounds.iter().filter(|bound| matches!(bound, Bound::Equal(_) | Bound::In(_)));
+        matches!((lists.next(), lists.next()), (Some(Bound::In(_)), None))
+            && scan.rows_per_key.is_none()
+            && (scan.index != IndexId::PRIMARY || fixed.count() < scan.table.key_positions().count())
+            // Each range would take a cursor in each bucket.
+            && self.catalog.keyspace(scan.table.keyspace_of(scan.index)).is_some_and(|it| it.partitioner().buckets() == 1)
+    }
+
+    /// The access of any other scan with a list or a search among its bounds.
     fn list(&mut self, scan: &Scan, above: Above<'_>, computed: &mut Vec<Expr>) -> Option<Access> {
         if scan.table.id.is_temporary() || scan.covered || scan.rows_per_key.is_some() {
             return None;
@@ -365,9 +380,14 @@ impl<'a> Compiler<'a> {
             return None;
         }
         let (mut equal, mut ranges, mut parts) = (Vec::new(), Vec::<(_, [End; 2])>::new(), joined);
+        let mut list = None;
         for (bound, column) in scan.bounds.iter().zip(key_columns(&scan.table, scan.index).ok()?) {
             match bound {
                 Bound::Equal(value) if ranges.is_empty() => equal.push((column, self.input(value, computed))),
+                Bound::In(_) if ranges.is_empty() && is_list(bound) => {
+                    list = Some(choices(bound, &column, &mut |value| self.input(value, computed))?);
+                    equal.push((column, Input::Listed));
+                }
                 Bound::In(list) if ranges.is_empty() => equal.push((column, parts.input(list)?)),
                 Bound::Null => equal.push((column.finding_null(), Input::Given(Operand::Constant(Value::Null)))),
                 Bound::Range { low, high } => {
@@ -382,6 +402,8 @@ impl<'a> Compiler<'a> {
             is_closed: !equal.is_empty() || matches!(ranges.first(), Some((_, [Some(_), Some(_)]))),
             equal,
             ranges,
+            list,
+            has_join: false,
             route: self.route((scan, joined), above.targets?, computed)?,
             reverse: scan.reverse,
             limit: None,
@@ -399,9 +421,9 @@ impl<'a> Compiler<'a> {
         targets: &Targets,
         computed: &mut Vec<Expr>,
     ) -> Option<Route> {
-        let partitioner = self.catalog.keyspace(scan.table.keyspace)?.partitioner();
+        let partitioner = self.catalog.keyspace(scan.table.keyspace_of(scan.index))?.partitioner();
         let pruning = match targets {
-            _ if partitioner.is_ordered() && scan.index == IndexId::PRIMARY => return Some(Route::InOrder),
+            _ if partitioner.orders_keys(&scan.table, scan.index) => return Some(Route::InOrder),
             Targets::All => return Some(Route::All),
             // A fragment seeks only in the bucket of the key.
             Targets::Matching(pruning) if pruning.table.id == scan.table.id && partitioner.buckets() == 1 => pruning,
@@ -413,6 +435,8 @@ impl<'a> Compiler<'a> {
         let columns = key_columns(&scan.table, pruning.index).ok()?.into_iter().zip(&pruning.bounds);
         let key = columns.map(|(column, bound)| match bound {
             Bound::Equal(value) => Some((column, self.input(value, computed))),
+            // These are the scan's first bounds, so it is the scan's list.
+            Bound::In(_) if is_list(bound) && pruning.index == scan.index => Some((column, Input::Listed)),
             Bound::In(list) => Some((column, joined.input(list)?)),
             _ => None,
         });

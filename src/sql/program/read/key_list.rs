@@ -32,7 +32,7 @@ pub struct KeyList {
 }
 
 /// The values of one column. With `true`, the input is an array that stands for its elements.
-type Choices = Vec<(Input, bool)>;
+pub(super) type Choices = Vec<(Input, bool)>;
 
 impl KeyList {
     /// `None` unless the bounds of a scan give whole primary keys. `slot` is that of the enclosing join.
@@ -94,7 +94,7 @@ impl KeyList {
     }
 }
 
-fn choices(bound: &Bound, column: &KeyColumn, input: &mut dyn FnMut(&Expr) -> Input) -> Option<Choices> {
+pub(super) fn choices(bound: &Bound, column: &KeyColumn, input: &mut dyn FnMut(&Expr) -> Input) -> Option<Choices> {
     let (values, may_be_arrays) = match bound {
         Bound::Equal(value) => (std::slice::from_ref(value), false),
         Bound::In(values) if values.len() <= WRITTEN_VALUES_MAX => (&values[..], !column.data_type.array),
@@ -112,7 +112,7 @@ fn choices(bound: &Bound, column: &KeyColumn, input: &mut dyn FnMut(&Expr) -> In
     values.iter().map(choice).collect()
 }
 
-fn values_of<'a>((input, is_array): &'a (Input, bool), arguments: Arguments<'a>) -> &'a [Value] {
+pub(super) fn values_of<'a>((input, is_array): &'a (Input, bool), arguments: Arguments<'a>) -> &'a [Value] {
     match input.value(arguments) {
         Value::Array(array) if *is_array => &array.values,
         single => std::slice::from_ref(single),

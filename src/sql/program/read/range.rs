@@ -1,6 +1,9 @@
 //! The range of an index that a program reads, and what earlier runs have shown of its length.
 
-use super::{Arguments, Input, Limit};
+use super::{
+    Arguments, Input, Limit,
+    key_list::{Choices, values_of},
+};
 use crate::{
     base::key::prefix_end,
     sql::spans::{KeyColumn, PRESENT},
@@ -15,12 +18,14 @@ const DOUBLINGS_MAX: u32 = 3;
 /// One end of the range of a column, and whether it is included.
 pub(super) type End = Option<(Input, bool)>;
 
-/// Entries that lie side by side in an index.
+/// Entries that lie side by side in an index, or such entries for each value of a list.
 #[derive(Debug)]
 pub struct RangeRead {
     pub(super) equal: Vec<(KeyColumn, Input)>,
     /// The start and the end of the next column, in the order of the keys. Further ones come from a comparison of rows.
     pub(super) ranges: Vec<(KeyColumn, [End; 2])>,
+    /// The values of the one column that has [`Input::Listed`].
+    pub(super) list: Option<Choices>,
     pub route: Route,
     pub reverse: bool,
     /// The bounds leave no end open, so the range may be short without a limit.
@@ -30,6 +35,7 @@ pub struct RangeRead {
     pub has_filter: bool,
     /// Each entry leads to a read by key, which may go to another core.
     pub has_lookups: bool,
+    pub(super) has_join: bool,
     /// See [`Gather::reads_few`](crate::sql::plan::Gather::reads_few).
     pub(super) reads_few: bool,
     pub(super) oracle_runs: AtomicU32,
@@ -40,7 +46,7 @@ pub struct RangeRead {
 #[derive(Debug)]
 pub enum Route {
     All,
-    /// That of one partition key.
+    /// That of one partition key for each range.
     One(PartitionKey),
     /// The range is one of positions too, so its partitions are read one after the other.
     InOrder,
@@ -70,9 +76,41 @@ impl PartitionKey {
 }
 
 impl RangeRead {
-    /// `None` if a bound is NULL or beyond the values of its column.
+    /// Whether it takes [`RangeRead::listed`].
+    #[inline]
+    pub fn has_list(&self) -> bool {
+        self.list.is_some()
+    }
+
+    /// The ranges of the values of its list, each once and in the order of the scan, with the arguments that give its partition key.
+    /// `None` if there are more than `values_max`, or if an end is NULL or beyond the values of its column.
+    pub fn listed<'a>(
+        &'a self,
+        arguments: Arguments<'a>,
+        values_max: usize,
+    ) -> Option<Vec<(KeyBounds, Arguments<'a>)>> {
+        let mut values = self.list.iter().flatten().flat_map(|choice| values_of(choice, arguments));
+        let mut all = Vec::new();
+        for arguments in values.by_ref().take(values_max).map(|joined| Arguments { joined, ..arguments }) {
+            if let Some(equal) = encode(&self.equal, arguments) {
+                let bounds = self.bounds_behind(equal, arguments)?;
+                all.extend(bounds.end.as_ref().is_none_or(|end| bounds.start < *end).then_some((bounds, arguments)));
+            }
+        }
+        all.sort_unstable_by(|(one, _), (other, _)| one.start.cmp(&other.start));
+        all.dedup_by(|(one, _), (other, _)| one.start == other.start);
+        if self.reverse {
+            all.reverse();
+        }
+        values.next().is_none().then_some(all)
+    }
+
+    /// The range of a read without a list. `None` if a bound is NULL or beyond the values of its column.
     pub fn bounds(&self, arguments: Arguments<'_>) -> Option<KeyBounds> {
-        let equal = encode(&self.equal, arguments)?;
+        self.bounds_behind(encode(&self.equal, arguments)?, arguments)
+    }
+
+    fn bounds_behind(&self, equal: Vec<u8>, arguments: Arguments<'_>) -> Option<KeyBounds> {
         if self.ranges.is_empty() {
             return Some(KeyBounds { end: prefix_end(&equal), start: equal });
         }
@@ -107,7 +145,7 @@ impl RangeRead {
 
     /// Whether a run without the oracle is possible, and likely to succeed.
     pub fn may_skip_oracle(&self) -> bool {
-        !self.has_lookups && self.oracle_runs.load(Relaxed) == 0
+        !self.has_join && self.oracle_runs.load(Relaxed) == 0
     }
 
     /// Notes that such a run has failed, as a rule because the range has just changed.

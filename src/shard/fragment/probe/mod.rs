@@ -1,0 +1,225 @@
+//! Probes: the first entries of some ranges of an index, over tablets of this core. Row programs and the scans of the key-value
+//! calls send them. The call has keys and no plan, and the reply has stored bytes (`rpc/probe.rs`).
+//!
+//! A probe of one tablet is answered at once if all that it reads is in memory. Any other starts over as a future, which merges its
+//! tablets and waits for read barriers, commits and the disk. A call can be neither cancelled nor resumed, so it gives up as soon as it
+//! fails or proves long. The caller then reads in the general way, which also reports the error.
+//!
+//! A caller that has not asked the oracle needs entries that are both those of its snapshot and the latest ones (`kv/reads.rs` has
+//! the argument). A change that was acknowledged before the call is either pending when the read begins, or in the tree, where the
+//! cursor or the read of a row comes across it. The call gives up in both cases.
+
+mod layout;
+mod reply;
+
+pub use layout::Layout;
+
+use super::{
+    owner::{Fragments, TabletContext},
+    position::{Part, Position},
+    short::{ROWS_READ_MAX, TIME_MAX, confirm, recheck},
+};
+use crate::{
+    base::{boxed::Boxed, time::Timestamp},
+    error::{Error, Result},
+    rpc::{
+        Handling, Response,
+        calls::{FragmentReply, Probe},
+        probe::{RANGES_MAX, ranges},
+    },
+    storage::lsm::{Direction, Step},
+    txn::{Broken, Failure, ReadView},
+};
+use reply::Reply;
+use std::{
+    pin::{Pin, pin},
+    task::{Context, Poll, Waker},
+};
+
+/// The most entries that are read without a look at the clock: at once, and in a future.
+const ENTRIES_AT_ONCE_MAX: usize = 128;
+const ENTRIES_BETWEEN_YIELDS: usize = 64;
+
+/// Why a read has no reply.
+enum Halt {
+    /// It takes a future.
+    Waits,
+    /// The entries are too many or too long, or not the latest ones.
+    GivesUp,
+    Failed,
+}
+
+impl From<Error> for Halt {
+    fn from(_: Error) -> Halt {
+        Halt::Failed
+    }
+}
+
+impl From<Failure> for Halt {
+    fn from(_: Failure) -> Halt {
+        Halt::Failed
+    }
+}
+
+/// Handles a [`Probe`], or an older call that was converted to one. `wrap` makes the reply of that call.
+#[inline]
+pub(super) fn serve(
+    tablet: TabletContext,
+    call: Probe,
+    wrap: impl FnOnce(Option<Vec<u8>>) -> FragmentReply + 'static,
+) -> Handling<Response> {
+    let fragments = tablet.fragments.clone();
+    match serve_at_once(tablet, &call) {
+        Err(Halt::Waits) => Handling::pending(serve_later(fragments, call), |reply| Response::Fragment(wrap(reply))),
+        reply => Handling::done(Response::Fragment(wrap(reply.ok()))),
+    }
+}
+
+fn serve_at_once(tablet: TabletContext, call: &Probe) -> Result<Vec<u8>, Halt> {
+    if ranges(&call.ranges).nth(RANGES_MAX).is_some() {
+        return Err(Halt::GivesUp);
+    }
+    let [(id, positions)] = &call.parts[..] else { return Err(Halt::Waits) };
+    let follower = || call.followers.iter().find(|(own, _)| own == id).map(|(_, follower)| *follower);
+    if *id != tablet.id || tablet.is_replicated() && !tablet.has_majority(follower()) {
+        return Err(Halt::Waits);
+    }
+    tablet.transactions.check_accepts()?;
+    let (catalog, mut part) = (tablet.fragments.catalog(), Part::new(tablet, positions.clone()));
+    let reply = read_at_once(&mut part, Layout::find(&catalog, call).ok_or(Halt::Failed)?, call)?;
+    if part.tablet.is_replicated() {
+        at_once(pin!(recheck(std::slice::from_ref(&part), &call.view, &[])))??;
+    }
+    Ok(reply)
+}
+
+async fn serve_later(fragments: Fragments, mut call: Probe) -> Result<Option<Vec<u8>>> {
+    let asked = std::mem::take(&mut call.parts);
+    let Ok(mut parts) = confirm(&fragments, asked.into_iter(), &call.followers).await else { return Ok(None) };
+    let _readers: Vec<_> = parts.iter().map(|part| part.tablet.transactions.add_reader()).collect();
+    let catalog = fragments.catalog();
+    let Some(layout) = Layout::find(&catalog, &call) else { return Ok(None) };
+    let reading = pin!(async {
+        let reply = read(&fragments, &mut parts, layout, &call).await.ok()?;
+        recheck(&parts, &call.view, &[]).await.ok().map(|()| reply)
+    });
+    // A key-value scan has no better way to read a slow tablet.
+    Ok(if call.wants_versions { reading.await } else { fragments.env().timeout(TIME_MAX, reading).await.flatten() })
+}
+
+/// A probe without a call, of one tablet of this core that has no replicas. `None` if it takes [`read_here`].
+pub fn try_read_here(fragments: &Fragments, layout: Layout<'_>, call: &Probe) -> Option<Vec<u8>> {
+    let [(tablet, positions)] = &call.parts[..] else { return None };
+    read_at_once(&mut Part::new(fragments.tablet(*tablet).ok()?, positions.clone()), layout, call).ok()
+}
+
+/// The same in any case. It has no time limit, since its caller can drop it. `None` if it proves long.
+pub fn read_here<'a>(
+    fragments: &'a Fragments,
+    layout: Layout<'a>,
+    mut call: Probe,
+) -> Boxed<'a, Result<Option<Vec<u8>>>> {
+    Box::pin(async move {
+        let parts = call.parts.drain(..).map(|(tablet, positions)| Ok(Part::new(fragments.tablet(tablet)?, positions)));
+        let mut parts = parts.collect::<Result<Vec<_>>>()?;
+        match read(fragments, &mut parts, layout, &call).await {
+            Err(Halt::Failed) => Err(Error::internal("a probe has failed")),
+            reply => Ok(reply.ok()),
+        }
+    })
+}
+
+/// The outcome of a check that does not have to wait.
+#[inline(always)]
+fn at_once<T>(check: Pin<&mut impl Future<Output = T>>) -> Result<T, Halt> {
+    match check.poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(outcome) => Ok(outcome),
+        Poll::Pending => Err(Halt::Waits),
+    }
+}
+
+/// Reads ranges that follow each other in one tree, straight from its cursors.
+fn read_at_once(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec<u8>, Halt> {
+    if call.limit as usize > ENTRIES_AT_ONCE_MAX || layout.entries.partitioner().buckets() > 1 {
+        return Err(Halt::Waits);
+    }
+    let must_be_latest = must_be_latest(&part.tablet.fragments, call);
+    at_once(pin!(check_part(part, layout, call, must_be_latest)))??;
+    let (part, mut reply) = (&*part, Reply::new(layout, call, must_be_latest));
+    let transactions = &part.tablet.transactions;
+    let direction = if call.reverse { Direction::Backward } else { Direction::Forward };
+    layout.each_range(call, &part.positions, &mut |range| {
+        if reply.is_full() {
+            return Ok(());
+        } else if must_be_latest && !transactions.is_settled(&range, call.view.snapshot) {
+            return Err(Halt::GivesUp);
+        }
+        let mut cursor = transactions.try_cursor(&call.view, range, direction);
+        let cursor = cursor.as_mut().ok_or(Halt::Waits)?;
+        while !reply.is_full() {
+            match cursor.try_next()? {
+                Step::Entry if reply.seen < ENTRIES_AT_ONCE_MAX => {
+                    if reply.seen == 0 {
+                        transactions.demand().count_read(cursor.key());
+                    }
+                    reply.add(part, (cursor.key(), cursor.value()), cursor.timestamp())?;
+                }
+                Step::Entry | Step::Load => return Err(Halt::Waits),
+                Step::End => break,
+            }
+        }
+        if must_be_latest && cursor.has_passed_newer() { Err(Halt::GivesUp) } else { Ok(()) }
+    })?;
+    Ok(reply.finish(&part.tablet.fragments))
+}
+
+/// Merges the ranges of all parts and buckets, and the transaction's own writes.
+async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, call: &Probe) -> Result<Vec<u8>, Halt> {
+    let (must_be_latest, mut ranges) = (must_be_latest(fragments, call), Vec::with_capacity(parts.len()));
+    for (number, part) in parts.iter_mut().enumerate() {
+        check_part(part, layout, call, must_be_latest).await?;
+        layout.each_range(call, &part.positions, &mut |range| {
+            let is_readable = !must_be_latest || part.tablet.transactions.is_settled(&range, call.view.snapshot);
+            is_readable.then(|| ranges.push((number, range))).ok_or(Halt::GivesUp)
+        })?;
+    }
+    let (mut position, mut reply) =
+        (Position::new(ranges, true, call.reverse), Reply::new(layout, call, must_be_latest));
+    while !reply.is_full() && position.advance(parts, call.view).await? {
+        // The read of a row may wait for a commit.
+        position.release_permit();
+        let Some((scan, part)) = position.current() else { break };
+        let entry = (scan.key(), scan.value());
+        match reply.add(&parts[part], entry, scan.timestamp()) {
+            Err(Halt::Waits) => Box::pin(reply.await_row(&parts[part].tablet, entry)).await?,
+            added => added?,
+        }
+        if reply.seen > ROWS_READ_MAX && !call.wants_versions {
+            return Err(Halt::GivesUp);
+        } else if reply.seen.is_multiple_of(ENTRIES_BETWEEN_YIELDS) {
+            fragments.env().yield_if_needed().await;
+        }
+    }
+    if must_be_latest && position.has_passed_newer() { Err(Halt::GivesUp) } else { Ok(reply.finish(fragments)) }
+}
+
+#[inline]
+fn must_be_latest(fragments: &Fragments, call: &Probe) -> bool {
+    call.must_be_latest && !fragments.router().tablets().own().is_broken(Broken::IgnoresNewerRows)
+}
+
+/// Fails unless the tablet owned the positions at the snapshot. For the latest entries it must still own them, and the caller's
+/// catalog must be current.
+async fn check_part(part: &mut Part, layout: Layout<'_>, call: &Probe, must_be_latest: bool) -> Result<(), Halt> {
+    part.check_ownership(&call.view, layout.entries, call.index).await?;
+    // Such ranges are cut to the positions.
+    part.has_strays = part.has_strays && !layout.orders_keys(call.index);
+    if must_be_latest {
+        let transactions = &part.tablet.transactions;
+        transactions.check_scan(&ReadView::at(Timestamp::MAX), layout.entries.id, &part.positions).await?;
+        if !transactions.accepts_catalog(call.view.schema.map_or(0, |schema| schema.catalog)) {
+            return Err(Halt::GivesUp);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,184 @@
+//! The bytes in a [`Probe`] and in its reply, and how it reaches a node of an older build. `fragment/probe` serves it.
+//!
+//! Both the ranges and the reply are pairs of byte strings, each behind its length as four bytes in little-endian order:
+//!
+//! | In | First | Second |
+//! | --- | --- | --- |
+//! | The ranges | The start | The end, which is excluded; empty if there is none |
+//! | The reply | An entry's key | Its value |
+//! | With `wants_rows`, of a local index | | Its row |
+//! | With `wants_rows`, of a global index | | Its row and [`HAS_ROW`], or its value and [`LACKS_ROW`] |
+//! | With `wants_versions` | | Its value and its timestamp, as eight bytes in little-endian order |
+
+use super::{
+    Router,
+    calls::{Probe, ReadRange, ScanFirst, Version},
+    reads::{follower_terms, last_leader},
+};
+use crate::{
+    base::{
+        boxed::Boxed,
+        features::Feature,
+        ids::{IndexId, Seat, StorageId, TabletId},
+        position::Intervals,
+        time::Timestamp,
+    },
+    error::Result,
+    txn::ReadView,
+};
+
+/// The most ranges in a call.
+pub const RANGES_MAX: usize = 64;
+/// A reply with versions ends with the entry that brings it to this size.
+pub(crate) const VERSIONS_BYTES: usize = 1 << 20;
+/// Ends the row that the tablet of a global index has found for an entry.
+pub const HAS_ROW: u8 = 1;
+/// Ends the value of an entry whose row the caller has to read.
+pub const LACKS_ROW: u8 = 0;
+
+/// A key and a value in a reply.
+pub type Entry<'a> = (&'a [u8], &'a [u8]);
+
+/// The entries of a reply.
+#[inline]
+pub fn entries(mut reply: &[u8]) -> impl Iterator<Item = Entry<'_>> {
+    let mut next = move || {
+        let (length, rest) = reply.split_first_chunk::<4>()?;
+        let (bytes, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        reply = rest;
+        Some(bytes)
+    };
+    std::iter::from_fn(move || Some((next()?, next()?)))
+}
+
+/// Adds an entry, whose value ends with `suffix`.
+#[inline(always)]
+pub fn push_entry((key, value): Entry<'_>, suffix: &[u8], reply: &mut Vec<u8>) {
+    reply.reserve(2 * size_of::<u32>() + key.len() + value.len() + suffix.len());
+    reply.extend_from_slice(&(key.len() as u32).to_le_bytes());
+    reply.extend_from_slice(key);
+    reply.extend_from_slice(&((value.len() + suffix.len()) as u32).to_le_bytes());
+    reply.extend_from_slice(value);
+    if !suffix.is_empty() {
+        reply.extend_from_slice(suffix);
+    }
+}
+
+/// The start and the end of each range of a call.
+#[inline]
+pub fn ranges(packed: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    entries(packed).map(|(start, end)| (start, Some(end).filter(|end| !end.is_empty())))
+}
+
+/// Adds a range, unless it is empty.
+pub fn push_range(start: &[u8], end: Option<&[u8]>, packed: &mut Vec<u8>) {
+    if end.is_none_or(|end| start < end) {
+        push_entry((start, end.unwrap_or_default()), &[], packed);
+    }
+}
+
+/// The entries of a reply with versions, and whether more may follow.
+pub(crate) fn versions(reply: &[u8], limit: u32) -> (Vec<Version>, bool) {
+    let version = |(key, value): Entry<'_>| {
+        let (value, at) = value.split_last_chunk()?;
+        Some(((key.to_vec(), value.to_vec()), Timestamp(u64::from_le_bytes(*at))))
+    };
+    let found = Vec::from_iter(entries(reply).map_while(version));
+    let has_more = found.len() >= limit as usize || reply.len() >= VERSIONS_BYTES;
+    (found, has_more)
+}
+
+impl Probe {
+    /// A forward read of plain entries, without tablets or ranges yet.
+    #[inline]
+    pub fn new(view: ReadView, storage: StorageId, index: IndexId, limit: u32) -> Probe {
+        let (parts, followers, ranges) = Default::default();
+        let (reverse, wants_rows, wants_versions, must_be_latest) = Default::default();
+        Probe {
+            view,
+            storage,
+            index,
+            parts,
+            followers,
+            ranges,
+            limit,
+            reverse,
+            wants_rows,
+            wants_versions,
+            must_be_latest,
+        }
+    }
+
+    /// The same read of other tablets and ranges.
+    #[inline]
+    pub fn of(&self, parts: Vec<(TabletId, Intervals)>, ranges: Vec<u8>) -> Probe {
+        Probe { parts, followers: Vec::new(), ranges, ..*self }
+    }
+}
+
+impl From<ReadRange> for Probe {
+    fn from(call: ReadRange) -> Probe {
+        let ReadRange { parts, followers, reverse, wants_rows, must_be_latest, .. } = call;
+        let mut probe = Probe::new(call.view, call.storage, call.index, call.limit);
+        push_range(&call.start, call.end.as_deref(), &mut probe.ranges);
+        Probe { parts, followers, reverse, wants_rows, must_be_latest, ..probe }
+    }
+}
+
+impl From<ScanFirst> for Probe {
+    fn from(call: ScanFirst) -> Probe {
+        let mut probe = Probe::new(call.view, call.storage, call.index, call.limit);
+        push_range(&call.start, call.end.as_deref(), &mut probe.ranges);
+        Probe { parts: call.parts, followers: call.followers, wants_versions: true, ..probe }
+    }
+}
+
+/// The core to ask for a tablet. `None` if its leader is not known, or this node has no epoch yet.
+pub fn seat_of(router: &Router, tablet: TabletId) -> Option<Seat> {
+    last_leader(router, tablet).filter(|_| router.tablets().clock().shared().floor() != Timestamp::MAX)
+}
+
+/// Asks one core of any node, and searches for no leader. Until all nodes know the call, it may have only one range and must not
+/// want the rows of a global index.
+pub fn send(router: &Router, seat: Seat, mut call: Probe) -> Boxed<'_, Result<Option<Vec<u8>>>> {
+    call.followers = follower_terms(router, &call.parts);
+    match call.parts.first().map(|(tablet, _)| *tablet) {
+        None => Box::pin(std::future::ready(Ok(None))),
+        Some(tablet) if router.is_enabled(Feature::RangeProbes) => Box::pin(router.call_at(seat, tablet, call)),
+        Some(tablet) => Box::pin(send_as_older_call(router, seat, tablet, call)),
+    }
+}
+
+async fn send_as_older_call(router: &Router, seat: Seat, tablet: TabletId, call: Probe) -> Result<Option<Vec<u8>>> {
+    let Probe { view, storage, index, parts, followers, limit, reverse, wants_rows, must_be_latest, .. } = call;
+    let (start, end) = match Vec::from_iter(ranges(&call.ranges))[..] {
+        [] => (Vec::new(), Some(Vec::new())),
+        [(start, end)] => (start.to_vec(), end.map(<[u8]>::to_vec)),
+        _ => return Ok(None),
+    };
+    if !call.wants_versions {
+        let call = ReadRange {
+            view,
+            storage,
+            index,
+            parts,
+            followers,
+            start,
+            end,
+            limit,
+            reverse,
+            wants_rows,
+            must_be_latest,
+        };
+        return router.call_at(seat, tablet, call).await;
+    }
+    let call = ScanFirst { view, storage, index, parts, followers, start, end, limit };
+    // That reply ends early only at a size which this form reaches too, so `versions` tells when more may follow.
+    Ok(router.call_at(seat, tablet, call).await?.map(|(found, _)| {
+        let mut reply = Vec::new();
+        for ((key, value), at) in &found {
+            push_entry((key, value), &at.0.to_le_bytes(), &mut reply);
+        }
+        reply
+    }))
+}
