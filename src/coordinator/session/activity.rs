@@ -59,10 +59,14 @@ impl Tracked {
 fn running_of(connection: &Connection, prepared: &Prepared, statement: &Statement) -> Rc<Running> {
     let shared = prepared.origin.upgrade().filter(|shared| std::ptr::eq(&*shared.statement, statement));
     let known = shared.as_ref().and_then(|shared| shared.running.borrow().clone());
-    if let Some(running) = known.filter(|running| !running.entry.is_removed.get()) {
-        return running;
-    }
     let text = prepared.parsed().text.as_str();
+    if let Some(running) = known.filter(|running| !running.entry.is_removed.get()) {
+        if !prepared.parsed().is_stand_in() {
+            return running;
+        }
+        // The statements of a generic plan share only their totals.
+        return Rc::new(Running { text: cut_to_bytes(text, SHOWN_BYTES_MAX).into(), entry: running.entry.clone() });
+    }
     let constants = if matches!(statement.body, Body::Define(_)) { Constants::Strings } else { Constants::All };
     let role = connection.actor(&connection.catalog()).role;
     let key = StatementKey { role, database: connection.database, query_id: normalize::fingerprint(text, constants) };

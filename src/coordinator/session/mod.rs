@@ -8,6 +8,7 @@ pub mod admit;
 mod after_lock;
 mod cursor;
 pub(crate) mod ending;
+mod literals;
 mod own_writes;
 mod planning;
 mod portals;
@@ -46,7 +47,6 @@ use crate::{
         state::{
             cancel::Timer,
             connection::{Connection, Notice},
-            shared::plan_cache::PlanHit,
         },
     },
     error::{Error, Result},
@@ -93,7 +93,7 @@ pub struct Session {
     /// The next statement has begun in `reads`, so its timer runs already.
     keeps_timer: bool,
     /// What the plan cache had for the simple query that is about to start.
-    script_plan: Option<PlanHit>,
+    script_plan: Option<planning::ScriptPlan>,
     /// The timer was started for parsing, and goes on for the statement that follows.
     timed_since_parse: bool,
     /// The statement that `fetch` continues.
@@ -332,7 +332,8 @@ impl Session {
         }
         self.running_portal = None;
         self.rows_in_run = 0;
-        run::start(self, prepared, Vec::new()).await.inspect(|started| self.count_if_ended(started))
+        let values = prepared.literals.clone().unwrap_or_default();
+        run::start(self, prepared, values).await.inspect(|started| self.count_if_ended(started))
     }
 
     /// A statement without rows and data has ended when it was started.
@@ -443,6 +444,7 @@ impl Session {
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many portals")
                 .with_hint("Close those that are not needed any more, or end the transaction."));
         }
+        prepared.add_literals(&mut values);
         // The unnamed one is the only one of its kind, and makes room for the next.
         let memory = if portal.is_empty() { None } else { Some(memory_of_values(self, portal, &values)?) };
         let begins_now = !portal.is_empty() && self.connection.transaction.is_some();

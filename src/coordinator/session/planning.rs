@@ -1,11 +1,15 @@
 //! Prepares the text of a client's statement, with a plan from the core's cache (`state/shared/plan_cache.rs`) or a new one.
 
-use super::{Session, prepared::Prepared};
+use super::{
+    Session,
+    literals::{self, Miss},
+    prepared::Prepared,
+};
 use crate::{
     base::boxed::boxed,
     coordinator::{
         execution::plan::CachedPlan,
-        state::shared::plan_cache::{PlanHit, PlanKey, SharedPlan},
+        state::shared::plan_cache::{Found, PlanHit, PlanKey},
     },
     error::Result,
     sql::{
@@ -13,17 +17,19 @@ use crate::{
         plan::Body,
     },
 };
-use std::rc::Rc;
+
+/// What the plan cache had for a simple query.
+pub(super) type ScriptPlan = std::result::Result<PlanHit, Miss>;
 
 /// The statement of a Parse message or of PREPARE. For `fixes_clock` see [`crate::sql::BindContext::fixes_clock`].
 pub(super) async fn prepare(session: &mut Session, text: &str, oids: &[u32], fixes_clock: bool) -> Result<Prepared> {
     let key = PlanKey::of(&session.connection, text, oids, fixes_clock);
-    let mut prepared = match key.as_ref().and_then(|key| cached(session, key, fixes_clock)) {
-        Some(prepared) => accept(session, prepared.parsed()).map(|()| prepared)?,
-        None => {
+    let mut prepared = match cached(session, key.as_ref(), text, oids, fixes_clock) {
+        Ok(prepared) => accept(session, prepared.parsed()).map(|()| prepared)?,
+        Err(miss) => {
             let parsed = boxed(session.parse_one(text)).await?;
             accept(session, &parsed)?;
-            boxed(plan(session, key, parsed, oids, fixes_clock)).await?
+            boxed(plan(session, (key, miss), parsed, oids, fixes_clock)).await?
         }
     };
     prepared.declare(session, oids);
@@ -32,21 +38,24 @@ pub(super) async fn prepare(session: &mut Session, text: &str, oids: &[u32], fix
 
 /// A simple query that need not be parsed, because the cache has its only statement.
 pub(super) fn cached_script(session: &mut Session, text: &str) -> Option<Script> {
-    let (core, key) = (&session.connection.core, PlanKey::of(&session.connection, text, &[], false)?);
-    let shared = core.plans.get(core, &key)?;
-    let script = Script::of_one(Parsed::clone(&shared.parsed));
-    session.script_plan = Some(PlanHit::new(key, shared));
-    Some(script)
+    let key = PlanKey::of(&session.connection, text, &[], false)?;
+    let found = find(session, &key, text, true);
+    let script = found.as_ref().ok().map(|found| Script::of_one(found.parsed().clone()));
+    session.script_plan = Some(found.map(|found| PlanHit::new(key, found)));
+    script
 }
 
 /// A statement of a simple query. The client learns its columns only when it has started, so a new plan may change them.
 pub(super) async fn prepare_simple(session: &mut Session, parsed: &Parsed, is_alone: bool) -> Result<Prepared> {
-    let shared = session.script_plan.take().and_then(|hit| hit.plan_of(&session.connection, parsed));
-    if let Some(prepared) = shared.and_then(|shared| adopt(session, &shared, false)) {
-        return Ok(prepared);
-    }
+    let miss = match session.script_plan.take().unwrap_or(Err(Miss::Plain)) {
+        Ok(hit) => match hit.plan_of(&session.connection, parsed).and_then(|found| adopt(session, found, false)) {
+            Some(prepared) => return Ok(prepared),
+            None => Miss::Plain,
+        },
+        Err(miss) => miss,
+    };
     let key = if is_alone { PlanKey::of(&session.connection, parsed.script_text(), &[], false) } else { None };
-    boxed(plan(session, key, parsed.clone(), &[], false)).await
+    boxed(plan(session, (key, miss), parsed.clone(), &[], false)).await
 }
 
 /// Fails in a failed transaction, and sends the parser's notices. The binder raises none.
@@ -56,20 +65,42 @@ pub(super) fn accept(session: &mut Session, parsed: &Parsed) -> Result<()> {
     Ok(())
 }
 
-fn cached(session: &Session, key: &PlanKey<'_>, fixes_clock: bool) -> Option<Prepared> {
-    let core = &session.connection.core;
-    adopt(session, &core.plans.get(core, key)?, fixes_clock)
+#[inline]
+fn cached(
+    session: &Session,
+    key: Option<&PlanKey<'_>>,
+    text: &str,
+    oids: &[u32],
+    fixes_clock: bool,
+) -> std::result::Result<Prepared, Miss> {
+    // A named statement runs often enough to pay for a plan of its own.
+    let found = find(session, key.ok_or(Miss::Plain)?, text, oids.is_empty() && !fixes_clock)?;
+    adopt(session, found, fixes_clock).ok_or(Miss::Plain)
 }
 
-fn adopt(session: &Session, shared: &Rc<SharedPlan>, fixes_clock: bool) -> Option<Prepared> {
-    let plan = CachedPlan::from_shared(&session.connection, shared, fixes_clock)?;
+#[inline]
+fn find(session: &Session, key: &PlanKey<'_>, text: &str, may_be_generic: bool) -> std::result::Result<Found, Miss> {
+    let core = &session.connection.core;
+    match core.plans.get(core, key) {
+        Some(plan) => Ok(Found { plan, literals: None }),
+        None if may_be_generic => literals::find(&session.connection, key, text),
+        None => Err(Miss::Plain),
+    }
+}
+
+fn adopt(session: &Session, found: Found, fixes_clock: bool) -> Option<Prepared> {
+    let mut plan = CachedPlan::from_shared(&session.connection, &found.plan, fixes_clock)?;
+    let literals = found.literals.map(|(parsed, values)| {
+        plan.stand_for(parsed);
+        values
+    });
     session.connection.core.metrics.plan_hits.increment();
-    Some(Prepared::from_shared(session, plan, shared))
+    Some(Prepared::from_shared(session, plan, &found.plan, literals))
 }
 
 async fn plan(
     session: &Session,
-    key: Option<PlanKey<'_>>,
+    (key, miss): (Option<PlanKey<'_>>, Miss),
     parsed: Parsed,
     oids: &[u32],
     fixes_clock: bool,
@@ -79,8 +110,10 @@ async fn plan(
     let prepared = Prepared::of(session, CachedPlan::new(connection, parsed, oids, fixes_clock).await?)?;
     if let Some(key) = key.filter(|_| is_cached_kind(&prepared))
         && let Some((parsed, statement)) = prepared.plan().to_share()
+        && !connection.core.plans.offer(connection, &key, || prepared.shared_plan(parsed.clone(), statement.clone()))
+        && miss == Miss::RecurringShape
     {
-        connection.core.plans.offer(connection, key, || prepared.shared_plan(parsed, statement));
+        boxed(literals::learn(session, &key, &parsed, &statement)).await?;
     }
     Ok(prepared)
 }

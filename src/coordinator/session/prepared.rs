@@ -3,8 +3,10 @@
 use super::{Session, statements::Definition};
 use crate::{
     base::{
+        batch::value_bytes,
         sqlstate::SqlState,
         types::{DataType, TypeCatalog},
+        value::Value,
     },
     coordinator::{
         execution::plan::{CachedPlan, check_types, plan_size::kept_bytes},
@@ -33,6 +35,8 @@ pub struct Prepared {
     description: Rc<OnceCell<Box<[u8]>>>,
     /// The entry of the plan cache that its first plan came from.
     pub(super) origin: Weak<SharedPlan>,
+    /// If that plan is generic (`literals.rs`), the values that each run passes to it. The client then passes none.
+    pub(super) literals: Option<Vec<Value>>,
     /// Also true of a query without columns.
     returns_rows: bool,
     /// EXECUTE or FETCH: its columns are those of whatever has the name at the time.
@@ -65,12 +69,18 @@ impl Prepared {
     }
 
     /// A statement whose plan came from the plan cache.
-    pub(super) fn from_shared(session: &Session, plan: CachedPlan, shared: &Rc<SharedPlan>) -> Prepared {
+    pub(super) fn from_shared(
+        session: &Session,
+        plan: CachedPlan,
+        shared: &Rc<SharedPlan>,
+        literals: Option<Vec<Value>>,
+    ) -> Prepared {
         Prepared {
             plan,
             fields: shared.fields.clone(),
             description: shared.description.clone(),
             origin: Rc::downgrade(shared),
+            literals,
             returns_rows: is_query(&shared.parsed, &shared.statement) || !shared.fields.is_empty(),
             forwards: false,
             _memory: None,
@@ -88,7 +98,17 @@ impl Prepared {
 
     /// About how much memory its tree and plan take. Shared ones count in full, since it may outlast the cache's entry.
     pub(super) fn bytes(&self) -> usize {
+        let own = |values: &[Value]| 2 * self.parsed().text.len() + values.iter().map(value_bytes).sum::<usize>();
         self.origin.upgrade().map_or_else(|| kept_bytes(&self.plan), |shared| shared.bytes)
+            + self.literals.as_deref().map_or(0, own)
+    }
+
+    /// Turns the values that the client has bound into those of its plan.
+    #[inline]
+    pub(super) fn add_literals(&self, values: &mut Vec<Value>) {
+        if let Some(literals) = &self.literals {
+            values.clone_from(literals);
+        }
     }
 
     /// Where the listener keeps its encoding of [`Prepared::fields`].
@@ -138,6 +158,7 @@ impl Prepared {
             fields,
             description: Rc::default(),
             origin: Weak::new(),
+            literals: None,
             returns_rows,
             forwards,
             _memory: None,

@@ -1,10 +1,14 @@
 //! Attempts a client's query, which starts as a nested one does (`execution/read/mod.rs`).
 
-use super::{Session, prepared::Prepared, protocol::Started, run::Run, tag::Tag};
+use super::{Session, literals, prepared::Prepared, protocol::Started, run::Run, tag::Tag};
 use crate::{
-    base::{batch::Batch, value::Value},
+    base::{
+        batch::Batch,
+        boxed::{Boxed, boxed},
+        value::Value,
+    },
     coordinator::execution::{
-        admission::Admitted,
+        admission::{Admitted, Clock, admit},
         nested::{locks_rows, may_write},
         query::{kept::Kept, subplans::statement_context},
         read::{ReadRows, is_read, start_read},
@@ -44,6 +48,10 @@ pub(super) async fn attempt_read(
     let mut reads_ahead = restarts;
     session.run = match rows {
         ReadRows::Complete(batch) => few_rows(session, batch)?,
+        ReadRows::Streamed(query) if literals::depends_on_program(prepared, statement) => {
+            drop(query);
+            return attempt_own_plan(session, prepared, restarts).await;
+        }
         ReadRows::Streamed(mut query) => {
             query.follows_moves |= restarts;
             if !restarts && session.connection.core.shard.router().has_other_nodes() {
@@ -60,6 +68,20 @@ pub(super) async fn attempt_read(
         fetch_ahead(session).await.map_err(|error| if ends(&error) { error.without_stale_catalog() } else { error })?;
     }
     Ok(Started::Rows(prepared.fields_of(statement)))
+}
+
+/// Plans the client's text after the row program of a generic plan has given up, since many rows may call for another plan.
+fn attempt_own_plan<'a>(
+    session: &'a mut Session,
+    prepared: &'a Prepared,
+    restarts: bool,
+) -> Boxed<'a, Result<Started>> {
+    boxed(async move {
+        prepared.plan().invalidate();
+        let entry = session.entry(Clock::AsNeeded);
+        let statement = admit(&mut session.execution(), prepared.plan(), &[], entry).await?;
+        attempt_read(session, prepared, &statement, Vec::new(), restarts).await
+    })
 }
 
 /// Waits for a query's first rows, or its end, and keeps them for `fetch`.

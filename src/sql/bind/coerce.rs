@@ -312,7 +312,7 @@ fn may_read_clock(kind: TypeKind) -> bool {
 
 /// The value of a literal in the session's style. `None` if it depends on the clock, or without a style on the session: it is
 /// then read when the statement runs.
-fn meaning(written: &str, data_type: DataType, style: Option<&Style>) -> Result<Option<Value>> {
+pub(super) fn meaning(written: &str, data_type: DataType, style: Option<&Style>) -> Result<Option<Value>> {
     let value =
         style.map_or_else(|| text::parse(written, data_type), |style| text::parse_with(written, data_type, style));
     if !matches!(

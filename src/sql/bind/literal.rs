@@ -50,15 +50,19 @@ fn bits(source: &SourceText, written: &str, span: Span) -> Result<Expr> {
 /// An integer if it fits, else numeric. The sign belongs to the literal, so that -2147483648 is an integer.
 pub(super) fn number(source: &SourceText, digits: &str, negative: bool, span: Span) -> Result<Expr> {
     let written = if negative { format!("-{digits}") } else { digits.to_owned() };
+    let (value, kind) = number_value(&written).map_err(|error| source.at(error, span))?;
+    Ok(Expr::Literal { value, data_type: DataType::of(kind) })
+}
+
+/// The value and the type of a number with its sign.
+pub(super) fn number_value(written: &str) -> Result<(Value, TypeKind)> {
     if let Ok(value) = written.parse::<i32>() {
-        return Ok(Expr::Literal { value: Value::Int4(value), data_type: DataType::of(TypeKind::Int4) });
+        return Ok((Value::Int4(value), TypeKind::Int4));
     }
     if let Ok(value) = written.parse::<i64>() {
-        return Ok(Expr::Literal { value: Value::Int8(value), data_type: DataType::of(TypeKind::Int8) });
+        return Ok((Value::Int8(value), TypeKind::Int8));
     }
-    let data_type = DataType::of(TypeKind::Numeric);
-    let value = text::parse(&written, data_type).map_err(|error| source.at(error, span))?;
-    Ok(Expr::Literal { value, data_type })
+    Ok((text::parse(written, DataType::of(TypeKind::Numeric))?, TypeKind::Numeric))
 }
 
 /// INTERVAL '1 day', INTERVAL '1' DAY, INTERVAL '1:30' MINUTE TO SECOND.

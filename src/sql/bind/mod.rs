@@ -51,6 +51,7 @@ mod lateral;
 pub(crate) mod lazy_subquery;
 mod literal;
 mod literal_text;
+pub mod literal_values;
 mod lock_privileges;
 mod lock_table;
 pub(crate) mod locking;
@@ -238,6 +239,8 @@ pub fn statement(
     if parameter_types.len() > limits::PARAMETERS_MAX {
         return Err(Error::new(SqlState::TOO_MANY_ARGUMENTS, "too many parameters"));
     }
+    let own = parsed.with_own_tree()?;
+    let parsed = own.as_ref().unwrap_or(parsed);
     if parsed.source.has_recent_spelling() {
         context.statistics.require_recent_sql()?;
     }

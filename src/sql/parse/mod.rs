@@ -26,6 +26,7 @@ mod grants;
 mod identifiers;
 mod json_table;
 mod lists;
+pub mod literal_roles;
 mod locking;
 pub(super) mod markers;
 pub(crate) mod modifiers;
@@ -44,6 +45,7 @@ mod script;
 pub(crate) mod sequence;
 mod session;
 pub(crate) mod session_commands;
+pub mod shape;
 mod source;
 pub(super) mod special;
 pub(crate) mod sql_json;
@@ -102,6 +104,10 @@ pub struct Parsed {
     /// Whether it nests so deeply that whoever walks the tree needs more stack.
     deep: bool,
     names: OddNames,
+    /// The offset of `text` in the script.
+    start: usize,
+    /// See [`Parsed::stand_in`].
+    is_stand_in: bool,
 }
 
 impl Parsed {
@@ -121,12 +127,38 @@ impl Parsed {
                 Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => (Tree::Unsupported(error), false),
                 Err(error) => return Err(errors::at_semicolon(source, hide(error), semicolon)),
             };
-            let mut parsed =
-                Parsed { text: String::new(), source: source.clone(), tree: Some(Arc::new(tree)), deep, names };
+            let (text, tree, start) = (String::new(), Some(Arc::new(tree)), bytes.start);
+            let mut parsed = Parsed { text, source: source.clone(), tree, deep, names, start, is_stand_in: false };
             source.text().get(bytes).unwrap_or_default().trim_ascii_end().clone_into(&mut parsed.text);
             return Ok(Some(parsed));
         }
         Ok(None)
+    }
+
+    /// The only statement of a script that has the same [shape](shape::Shape) as this one's, without parsing it. The tree still has
+    /// this one's literals, so it tells only the kind of the statement. The binder parses the text if it comes to need it.
+    pub fn stand_in(&self, script: &str) -> Option<Parsed> {
+        let behind = self.script_text().len() - self.start - self.text.len();
+        Some(Parsed {
+            text: script.get(self.start..script.len().checked_sub(behind)?)?.to_owned(),
+            source: Arc::new(Source::new(script)),
+            tree: self.tree.clone(),
+            deep: self.deep,
+            names: self.names.clone(),
+            start: self.start,
+            is_stand_in: true,
+        })
+    }
+
+    /// Whether it comes from [`Parsed::stand_in`].
+    #[inline]
+    pub fn is_stand_in(&self) -> bool {
+        self.is_stand_in
+    }
+
+    /// Parses the text of a stand-in. `None` for any other statement.
+    pub(super) fn with_own_tree(&self) -> Result<Option<Parsed>> {
+        if self.is_stand_in { Script::new(self.script_text())?.next() } else { Ok(None) }
     }
 
     /// The statement with those unquoted names folded by Unicode's rules for which `chosen` holds; `None` if there are none.
@@ -164,6 +196,8 @@ impl Parsed {
             tree: None,
             deep: false,
             names: OddNames::default(),
+            start: 0,
+            is_stand_in: false,
         }
     }
 

@@ -1,5 +1,8 @@
 //! Schema changes and REVOKE on one node, against the unnamed statements and simple queries that other nodes have cached.
 
+mod literals;
+mod shapes;
+
 use super::{
     commit_tests::seeds,
     statement_tests::{BALANCED, ask, session},
@@ -52,8 +55,9 @@ async fn answer(session: &mut Session, text: &str, is_simple: bool) -> String {
     }
 }
 
-/// The wrong answers of the other nodes, directly after each change was acknowledged.
-fn violations(plan: Plan) -> Vec<String> {
+/// The wrong answers of the other nodes, directly after each change was acknowledged. With `varies`, each run spells its key
+/// in another way, so that only generic plans serve the reads by key.
+fn violations(plan: Plan, varies: bool) -> Vec<String> {
     let found = Rc::new(std::cell::RefCell::new(Vec::new()));
     let (keep, seed) = (found.clone(), plan.seed);
     with_table_of(plan, move |Scenario { env, machines, .. }| async move {
@@ -67,10 +71,13 @@ fn violations(plan: Plan) -> Vec<String> {
         let delay_max = Duration::from_millis(15);
         let faults = distdb::env::sim::NetworkFaults { delayed: 10_000, delay_max, ..Default::default() };
         machines.simulation.set_network_faults(faults);
+        let mut key = "7".to_owned();
         for (change, expected) in CHANGES {
             ask(&mut writer, change).await.unwrap();
             for (text, expected) in QUERIES.into_iter().zip(expected) {
                 for run in 0..RUNS {
+                    key.insert_str(0, if varies { "0" } else { "" });
+                    let text = &text.replace('7', &key);
                     for reader in &mut readers {
                         let seen = answer(reader, text, run % 2 == 1).await;
                         if seen != expected {
@@ -89,15 +96,17 @@ fn cached_plans_follow_the_changes_of_another_node() {
     for seed in seeds(1..3) {
         // Every machine gets a session, so none may wait to join.
         let plan = Plan { errands: Vec::new(), restarts: Vec::new(), ..plan(seed) };
-        assert_eq!(violations(plan), Vec::<String>::new(), "seed {seed}");
+        assert_eq!(violations(plan, seed % 2 == 0), Vec::<String>::new(), "seed {seed}");
     }
 }
 
 #[test]
 fn a_cache_that_ignores_the_catalog_is_found_out() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::KeepsCachedPlans);
-    let found = violations(Plan { adjust, ..plan(1) });
-    for change in ["REVOKE", "CREATE OR REPLACE VIEW"] {
-        assert!(found.iter().any(|violation| violation.starts_with(change)), "{change}: {found:#?}");
+    for varies in [false, true] {
+        let found = violations(Plan { adjust, ..plan(1) }, varies);
+        for change in ["REVOKE", "CREATE OR REPLACE VIEW"] {
+            assert!(found.iter().any(|it| it.starts_with(change) && it.contains("WHERE")), "{change}: {found:#?}");
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! Privileges are checked when a plan is made, so running a cached one costs no check. As in PostgreSQL, a statement that is not
 //! allowed can be prepared, and fails when it runs.
 
+pub mod generic;
 pub mod pinned;
 pub mod plan_size;
 pub mod stamp;
@@ -117,6 +118,17 @@ impl CachedPlan {
         let plan = Plan::of(connection, shared.statement.clone(), catalog, Newer::default());
         let style = if fixes_clock { connection.style() } else { connection.settings.style().clone() };
         plan.is_shareable().then(|| CachedPlan::of(shared.parsed.clone(), plan, style, fixes_clock))
+    }
+
+    /// Makes a [generic] plan that of a [stand-in](Parsed::stand_in). Any new plan is one of that statement's own text.
+    pub fn stand_for(&mut self, parsed: Rc<Parsed>) {
+        self.parsed = parsed;
+        self.parameters.clear();
+    }
+
+    /// Makes the next admission plan the statement again.
+    pub fn invalidate(&self) {
+        self.plan.borrow_mut().allowed_for = None;
     }
 
     /// The syntax tree and the newest plan, if other sessions with the same key may take them over.

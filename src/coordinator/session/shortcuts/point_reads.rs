@@ -194,6 +194,7 @@ impl PointReads<'_> {
         {
             return None;
         }
+        let values = prepared.literals.as_deref().unwrap_or(values);
         run.keys.push(read.key.locate(Arguments::of(values), keyspace)?);
         let table = TableUse::of(&read.source.table);
         drop(statement);

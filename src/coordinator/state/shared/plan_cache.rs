@@ -1,4 +1,4 @@
-//! The plans that the sessions of one core share, by the text of their statements.
+//! The plans that the sessions of one core share, by the text of their statements or by its shape (`session/literals.rs`).
 //!
 //! A hit must give the plan that the session would make itself. So the key has all that the binder and the optimizer read of a
 //! session, and the cache holds the plans of one version of the catalog and the topology. A session with a catalog of its own
@@ -11,12 +11,14 @@ use super::{Core, session_memory::Cached};
 use crate::{
     base::{
         hash::{FixedState, HashMap},
-        ids::{DatabaseId, RoleId},
+        ids::{DatabaseId, RoleId, TableId},
+        value::Value,
     },
     coordinator::state::{activity::Running, connection::Connection, settings::PlannerSettings},
     sql::{
+        bind::literal_values::LiteralReader,
         execute::memory::Held,
-        parse::Parsed,
+        parse::{Parsed, shape::Shape},
         plan::{Field, Statement},
     },
     txn::Broken,
@@ -30,8 +32,12 @@ use std::{
 
 /// Longer texts are mostly literals, which seldom recur.
 const TEXT_BYTES_MAX: usize = 8 << 10;
-/// Plans on one core. The session memory may evict them sooner.
+/// Texts on one core, and as many shapes. The session memory may evict them sooner.
 const PLANS_MAX: usize = 1024;
+/// What an entry takes besides its key and its plan.
+const ENTRY_BYTES: usize = 256;
+/// The statements of a shape between two attempts at a generic plan.
+const REFUSED_RUNS: u32 = 256;
 /// Slots for the hashes of statements that were planned before.
 const SEEN_SLOTS: usize = 8192;
 /// A plan is made again when one of its tables has grown or shrunk by this factor.
@@ -85,28 +91,43 @@ impl Scope {
     }
 }
 
+/// A plan from the cache.
+pub struct Found {
+    pub plan: Rc<SharedPlan>,
+    /// For a generic plan: the client's statement, and its literals as the plan's parameters.
+    pub literals: Option<(Rc<Parsed>, Vec<Value>)>,
+}
+
+impl Found {
+    /// The statement that was looked up.
+    pub fn parsed(&self) -> &Parsed {
+        self.literals.as_ref().map_or(&*self.plan.parsed, |(parsed, _)| &**parsed)
+    }
+}
+
 /// A plan that a session has looked up ahead of its use.
 pub struct PlanHit {
-    plan: Rc<SharedPlan>,
+    found: Found,
     scope: Scope,
 }
 
 impl PlanHit {
-    /// Keeps the result of [`PlanCache::get`] for a key without parameter types.
-    pub fn new(key: PlanKey<'_>, plan: Rc<SharedPlan>) -> PlanHit {
-        PlanHit { plan, scope: key.scope }
+    /// Keeps what was found for a key without parameter types.
+    pub fn new(key: PlanKey<'_>, found: Found) -> PlanHit {
+        PlanHit { found, scope: key.scope }
     }
 
     /// The plan, if `parsed` is a copy of its statement and the session still has the same key.
-    pub fn plan_of(self, connection: &Connection, parsed: &Parsed) -> Option<Rc<SharedPlan>> {
-        let is_same = std::ptr::eq(self.plan.parsed.script_text(), parsed.script_text());
-        (is_same && self.scope.is_current(connection)).then_some(self.plan)
+    pub fn plan_of(self, connection: &Connection, parsed: &Parsed) -> Option<Found> {
+        let is_same = std::ptr::eq(self.found.parsed().script_text(), parsed.script_text());
+        (is_same && self.scope.is_current(connection)).then_some(self.found)
     }
 }
 
 /// Identifies a plan in the cache.
 pub struct PlanKey<'a> {
-    text: &'a str,
+    /// That of a script, or the key of a shape.
+    text: &'a [u8],
     parameter_oids: &'a [u32],
     scope: Scope,
     hash: u64,
@@ -118,34 +139,67 @@ impl<'a> PlanKey<'a> {
         if text.len() + size_of_val(parameter_oids) > TEXT_BYTES_MAX {
             return None;
         }
-        let scope = Scope::of(connection, fixes_clock)?;
+        Some(PlanKey::new(text.as_bytes(), parameter_oids, Scope::of(connection, fixes_clock)?))
+    }
+
+    #[inline]
+    fn new(text: &'a [u8], parameter_oids: &'a [u32], scope: Scope) -> Self {
         let hash = FixedState.hash_one((text, parameter_oids, &scope));
-        Some(PlanKey { text, parameter_oids, scope, hash })
+        PlanKey { text, parameter_oids, scope, hash }
     }
 }
 
-struct Entry {
-    plan: Rc<SharedPlan>,
+/// The plan of all statements with one shape.
+pub struct GenericPlan {
+    /// Its syntax tree is that of one of them.
+    pub shared: Rc<SharedPlan>,
+    pub reader: LiteralReader,
+}
+
+/// What the cache keeps for a shape.
+pub enum ShapeEntry {
+    Generic(Rc<GenericPlan>),
+    /// Only these literals may vary, and at least one may not. The shape that has the others in its key has an entry of its own.
+    Narrowed(Vec<bool>),
+    /// It has no generic plan. The statement that showed this may have been unusual, so this counts down to another attempt.
+    Refused(Cell<u32>),
+}
+
+impl ShapeEntry {
+    pub fn refused() -> ShapeEntry {
+        ShapeEntry::Refused(Cell::new(REFUSED_RUNS))
+    }
+}
+
+/// The result of looking for a generic plan.
+pub enum ShapeLookup {
+    Found(Rc<GenericPlan>),
+    /// The shape has recurred, so an entry is worth making.
+    Due,
+    Nothing,
+}
+
+struct Entry<T> {
+    value: T,
+    text: Box<[u8]>,
     scope: Scope,
     parameter_oids: Box<[u32]>,
     /// Of the plan's tables, when it was made.
-    rows: Vec<Option<f64>>,
+    rows: Vec<(TableId, Option<f64>)>,
     /// The generation of the live row counts that `rows` was last compared with.
     compared_at: Cell<u64>,
     _memory: Held,
 }
 
-impl Entry {
+impl<T> Entry<T> {
     fn has_key(&self, key: &PlanKey<'_>) -> bool {
-        self.scope == key.scope
-            && *self.parameter_oids == *key.parameter_oids
-            && self.plan.parsed.script_text() == key.text
+        self.scope == key.scope && *self.parameter_oids == *key.parameter_oids && *self.text == *key.text
     }
 
     fn fits_row_counts(&self, core: &Core) -> bool {
         let generation = core.live.generation();
         if self.compared_at.get() != generation
-            && row_counts(core, &self.plan.statement).iter().zip(&self.rows).all(|(now, then)| is_near(*now, *then))
+            && self.rows.iter().all(|(table, then)| is_near(row_count(core, *table), *then))
         {
             self.compared_at.set(generation);
         }
@@ -153,9 +207,9 @@ impl Entry {
     }
 }
 
-fn row_counts(core: &Core, statement: &Statement) -> Vec<Option<f64>> {
+fn row_count(core: &Core, table: TableId) -> Option<f64> {
     let catalog = core.shard.catalog();
-    statement.dependencies.iter().map(|(table, _)| core.live.rows(&catalog, catalog.table(*table)?)).collect()
+    core.live.rows(&catalog, catalog.table(table)?)
 }
 
 fn is_near(now: Option<f64>, then: Option<f64>) -> bool {
@@ -165,11 +219,58 @@ fn is_near(now: Option<f64>, then: Option<f64>) -> bool {
     }
 }
 
+/// Entries by the hashes of their keys. Two keys with the same hash replace each other.
+struct Entries<T>(RefCell<HashMap<u64, Rc<Cached<Entry<T>>>>>);
+
+impl<T> Default for Entries<T> {
+    fn default() -> Self {
+        Entries(RefCell::default())
+    }
+}
+
+impl<T: 'static> Entries<T> {
+    #[inline]
+    fn get(&self, core: &Core, key: &PlanKey<'_>) -> Option<Rc<Entry<T>>> {
+        let entry = self.0.borrow().get(&key.hash)?.get()?;
+        (entry.has_key(key) && entry.fits_row_counts(core)).then_some(entry)
+    }
+
+    /// Keeps a value, which may hold `plan`, if the session still has the key and the core has room.
+    fn insert(&self, connection: &Connection, key: &PlanKey<'_>, value: T, plan: Option<&SharedPlan>) {
+        if !key.scope.is_current(connection) {
+            return;
+        }
+        // The syntax tree has the text of the script too, with comments that the statement's own lacks.
+        let own_bytes = ENTRY_BYTES + 2 * key.text.len() + size_of_val(key.parameter_oids) + key.scope.settings.bytes();
+        let core = &connection.core;
+        let Some(memory) = core.session_memory.hold_if_room(plan.map_or(0, |plan| plan.bytes) + own_bytes) else {
+            return;
+        };
+        let tables = plan.into_iter().flat_map(|plan| &plan.statement.dependencies);
+        let entry = Entry {
+            rows: tables.map(|(table, _)| (*table, row_count(core, *table))).collect(),
+            compared_at: Cell::new(core.live.generation()),
+            value,
+            text: key.text.into(),
+            scope: key.scope.clone(),
+            parameter_oids: key.parameter_oids.into(),
+            _memory: memory,
+        };
+        let mut entries = self.0.borrow_mut();
+        if entries.len() >= PLANS_MAX {
+            // Keeps those that were used since the last sweep, but frees enough that sweeps are rare.
+            let mut places = 0..PLANS_MAX / 8 * 7;
+            entries.retain(|_, entry| !entry.evict_if_unused() && places.next().is_some());
+        }
+        entries.insert(key.hash, core.session_memory.cache(Rc::new(entry)));
+    }
+}
+
 /// The plan cache of one core.
 #[derive(Default)]
 pub struct PlanCache {
-    /// By the hashes of their keys. Two keys with the same hash replace each other.
-    entries: RefCell<HashMap<u64, Rc<Cached<Entry>>>>,
+    texts: Entries<Rc<SharedPlan>>,
+    shapes: Entries<ShapeEntry>,
     /// Those of the scope of all entries.
     versions: Cell<(u64, u64)>,
     /// Each slot has the last two hashes that fell into it, so that two statements cannot keep each other out.
@@ -180,36 +281,45 @@ impl PlanCache {
     /// The plan for a key, unless its tables have changed too much in size.
     pub fn get(&self, core: &Core, key: &PlanKey<'_>) -> Option<Rc<SharedPlan>> {
         if self.versions.replace(key.scope.versions) != key.scope.versions {
-            self.entries.take();
+            self.texts.0.take();
+            self.shapes.0.take();
         }
-        let entry = self.entries.borrow().get(&key.hash)?.get()?;
-        (entry.has_key(key) && entry.fits_row_counts(core)).then(|| entry.plan.clone())
+        self.texts.get(core, key).map(|entry| entry.value.clone())
     }
 
-    /// Offers the plan that a session has made after a miss. The cache calls `plan` if the statement has recurred.
-    pub fn offer(&self, connection: &Connection, key: PlanKey<'_>, plan: impl FnOnce() -> SharedPlan) {
-        if !self.has_seen(key.hash) || !key.scope.is_current(connection) {
-            return;
+    /// Offers the plan that a session has made after a miss. If the statement has recurred, the cache calls `plan` and says so.
+    pub fn offer(&self, connection: &Connection, key: &PlanKey<'_>, plan: impl FnOnce() -> SharedPlan) -> bool {
+        let has_recurred = self.has_seen(key.hash);
+        if has_recurred {
+            let plan = Rc::new(plan());
+            self.texts.insert(connection, key, plan.clone(), Some(&*plan));
         }
-        let (core, plan) = (&connection.core, Rc::new(plan()));
-        // The text of the script may have comments that the statement's own lacks.
-        let own_bytes = key.text.len() + size_of_val(key.parameter_oids) + key.scope.settings.bytes();
-        let Some(memory) = core.session_memory.hold_if_room(plan.bytes + own_bytes) else { return };
-        let entry = Entry {
-            rows: row_counts(core, &plan.statement),
-            compared_at: Cell::new(core.live.generation()),
-            plan,
-            scope: key.scope,
-            parameter_oids: key.parameter_oids.into(),
-            _memory: memory,
-        };
-        let mut entries = self.entries.borrow_mut();
-        if entries.len() >= PLANS_MAX {
-            // Keeps those that were used since the last sweep, but frees enough that sweeps are rare.
-            let mut places = 0..PLANS_MAX / 8 * 7;
-            entries.retain(|_, entry| !entry.evict_if_unused() && places.next().is_some());
+        has_recurred
+    }
+
+    /// Looks for a generic plan after a miss of the text's own key. It narrows the shape to the literals that are known to vary.
+    pub fn get_shape(&self, core: &Core, of_text: &PlanKey<'_>, shape: &mut Shape<'_>) -> ShapeLookup {
+        loop {
+            let text = shape.key();
+            let key = PlanKey::new(&text, &[], of_text.scope.clone());
+            let entry = self.shapes.get(core, &key);
+            let is_due = match entry.as_ref().map(|entry| &entry.value) {
+                Some(ShapeEntry::Generic(plan)) => return ShapeLookup::Found(plan.clone()),
+                Some(ShapeEntry::Narrowed(may_vary)) => {
+                    shape.narrow(may_vary);
+                    continue;
+                }
+                Some(ShapeEntry::Refused(runs)) => runs.replace(runs.get().saturating_sub(1)) == 0,
+                None => self.has_seen(key.hash),
+            };
+            return if is_due { ShapeLookup::Due } else { ShapeLookup::Nothing };
         }
-        entries.insert(key.hash, core.session_memory.cache(Rc::new(entry)));
+    }
+
+    /// Keeps the entry of a shape that was due.
+    pub fn insert_shape(&self, connection: &Connection, of_text: &PlanKey<'_>, shape: &Shape<'_>, entry: ShapeEntry) {
+        let plan = if let ShapeEntry::Generic(plan) = &entry { Some(plan.shared.clone()) } else { None };
+        self.shapes.insert(connection, &PlanKey::new(&shape.key(), &[], of_text.scope.clone()), entry, plan.as_deref());
     }
 
     /// Records a hash, and says whether it was recorded before. It may err either way.
