@@ -1,8 +1,10 @@
-//! The bank on real threads with real files.
+//! The bank, and calls between cores, on real threads with real files.
 
 #[path = "../../src/shard/shard/tests/cores.rs"]
 #[expect(dead_code, reason = "the tests of `distdb-shard` use the rest")]
 mod cores;
+#[path = "mailbox_tests.rs"]
+mod mailbox_tests;
 
 use crate::bank;
 use cores::together;

@@ -1,7 +1,15 @@
 //! INSERT. Many rows go on as a bulk load (`kv/transaction/load.rs`) once a batch is full.
 
 use crate::{
-    base::{batch::Batch, boxed::boxed, types::DataType, value::Value, write::Write},
+    base::{
+        batch::Batch,
+        boxed::boxed,
+        key,
+        position::Position,
+        types::{DataType, TypeKind},
+        value::Value,
+        write::Write,
+    },
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
@@ -110,26 +118,35 @@ pub fn insert_input<'a>(
 /// lies on a core it has written to already, and commits on fewer of them. It prefers its own core, which saves a hop too.
 /// Long ones spread their rows.
 pub fn row_id_nearby(execution: &Execution<'_>, table: &Table, layout: &Layout<'_>, catalog: &Catalog) -> Result<i64> {
+    let core = &execution.connection.core;
+    let mut row_id = core.row_id(table);
     let writers = execution.connection.kv().filter(|open| open.statement() <= NEARBY_STATEMENTS_MAX);
     let writers = writers.map(|open| open.participants()).filter(|writers| !writers.is_empty());
     if table.primary_key.is_none()
+        && !table.id.is_temporary()
         && let Some(writers) = writers
+        && let Some(keyspace) = catalog.keyspace(table.keyspace).filter(|it| !it.partitioner().is_ordered())
     {
-        let is_here = |tablet| execution.connection.core.shard.tablets().peek(tablet).is_some();
+        let is_here = |tablet| core.shard.tablets().peek(tablet).is_some();
         let (has_written_here, mut elsewhere) = (writers.iter().copied().any(is_here), None);
+        // The tries grow with the cores, so each builds no whole key and reads no clock.
+        let mut column = Vec::with_capacity(16);
         for _ in 0..NEARBY_TRIES_MAX {
-            let row_id = execution.connection.core.row_id(table);
-            match catalog.tablet_of_key(&layout.row_key(&[], row_id)?).filter(|tablet| writers.contains(tablet)) {
-                Some(tablet) if !has_written_here || is_here(tablet) => return Ok(row_id),
-                Some(_) => elsewhere = Some(row_id),
-                None => {}
+            column.clear();
+            key::encode_value(&Value::Int8(row_id), DataType::of(TypeKind::Int8), false, false, &mut column);
+            let tablet = keyspace.tablet_at(&Position::of_hashed_key(&column, keyspace.partitioner().buckets()));
+            debug_assert_eq!(Some(tablet), keyspace.tablet_of_key(table, &layout.row_key(&[], row_id)?));
+            if writers.contains(&tablet) {
+                if !has_written_here || is_here(tablet) {
+                    return Ok(row_id);
+                }
+                elsewhere = Some(row_id);
             }
+            row_id = core.shard.sequencer().shared().draw(0).0 as i64;
         }
-        if let Some(row_id) = elsewhere {
-            return Ok(row_id);
-        }
+        return Ok(elsewhere.unwrap_or(row_id));
     }
-    Ok(execution.connection.core.row_id(table))
+    Ok(row_id)
 }
 
 /// Where an INSERT's writes go: to their shards once all are there, or in bulk while more are made.

@@ -395,12 +395,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             watcher.set_polling(false);
             return Ok(done);
         }
-        let mut gone = false;
+        let (mut gone, mut was_just_polled) = (false, true);
         let done = poll_fn(|context| {
             // First the client: what it makes of the watcher is for the work to see.
-            if !gone && self.poll_client(watcher, context).is_err() {
-                gone = true;
-                watcher.give_up();
+            let has_news = gone
+                || self.poll_client(watcher, context).unwrap_or_else(|_| {
+                    gone = true;
+                    watcher.give_up();
+                    true
+                });
+            // A poll of a waiting statement passes through all of its layers.
+            if std::mem::take(&mut was_just_polled) && !has_news {
+                return Poll::Pending;
             }
             work.as_mut().poll(context)
         })
@@ -416,7 +422,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Sends what the client waits for, takes what it sends into the room that is there, and fails when it is gone.
-    fn poll_client<W: Watcher + 'static>(&mut self, watcher: &W, context: &mut Context<'_>) -> io::Result<()> {
+    /// Returns whether it has taken notices.
+    fn poll_client<W: Watcher + 'static>(&mut self, watcher: &W, context: &mut Context<'_>) -> io::Result<bool> {
+        let mut took_notices = false;
         // Notices stay with the session while the client does not read, which pauses their statement.
         while !self.output.has_answer() || self.output.poll_flush(&mut self.stream, context)?.is_ready() {
             let notices = watcher.take_due_notices();
@@ -424,6 +432,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 break;
             }
             notices.iter().for_each(|notice| self.output.early_notice(notice));
+            took_notices = true;
         }
         while self.grace.is_none() {
             let spare = self.input.spare();
@@ -441,7 +450,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
         }
         let over = self.grace.as_mut().is_some_and(|grace| grace.as_mut().poll(context).is_ready());
-        if over { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
+        if over { Err(io::ErrorKind::TimedOut.into()) } else { Ok(took_notices) }
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::{
     Network, Request, Router, calls,
-    mailbox::{Ask, NO_REPLY},
+    mailbox::{Ask, NO_REPLY, Parcel},
     search,
 };
 use crate::{
@@ -70,7 +70,8 @@ fn tell_core(router: &Router, core: ShardId, tablet: TabletId, (transaction, at)
     if core == router.core() {
         return apply(router, tablet, &call);
     }
-    let ask = Ask::Call { from: router.core(), number: NO_REPLY, tablet, request: Request::of(call) };
+    let ask =
+        Ask::Call { from: router.core(), number: NO_REPLY, tablet, parcel: Parcel::of_request(Request::of(call)) };
     router
         .peer(core)
         .is_ok_and(|peer| peer.packed(ask, || router.catalog()).is_ok_and(|ask| peer.requests.try_send(ask).is_ok()))

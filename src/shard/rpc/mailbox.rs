@@ -5,10 +5,12 @@
 //! of them causes only so many answers, so the answer queue has room for all there can be. A core that waits for room in
 //! somebody's request queue still takes requests and answers itself; so there is no circle of cores waiting for each other.
 //!
+//! A call travels in one [`Parcel`], which comes back with the reply. The owner starts a task only for a call that may wait.
+//!
 //! ```text
 //!   caller's core                                         owner's core
-//!   call slot ──── requests: Ask(number, request) ───────▶ handler task
-//!        ◀──────── answers:  Reply(number, response) ───── handler task
+//!   call slot ──── requests: Call(number, parcel) ───────▶ handler
+//!        ◀──────── answers:  Reply(number, parcel) ─────── handler
 //!   stream ─────── requests: Open(number, fragment) ─────▶ driver task
 //!        ◀──────── answers:  Batch · Batch · … · End ───── driver task   (at most a window of batches ahead)
 //!        ───────── answers:  Credit ─────────────────────▶ driver task
@@ -23,11 +25,39 @@ use crate::{
         limits,
     },
     env::queue::{self, Receiver, Sender},
-    error::Result,
+    error::{Effect, Error, Result},
 };
 
 /// The number of a `Decide` call that gets no reply, and so takes no slot.
 pub(crate) const NO_REPLY: u32 = u32::MAX;
+
+/// A call on its way to another core and back. The queues move only its address, and the core that allocates it also frees it.
+pub(crate) struct Parcel {
+    /// The receiver takes it out.
+    pub request: Option<Request>,
+    /// It stays empty if the handler panics or is cancelled.
+    pub reply: Option<Result<Response>>,
+}
+
+impl Parcel {
+    #[inline]
+    pub fn of_request(request: Request) -> Box<Parcel> {
+        Box::new(Parcel { request: Some(request), reply: None })
+    }
+
+    pub fn of_reply(reply: Result<Response>) -> Box<Parcel> {
+        Box::new(Parcel { request: None, reply: Some(reply) })
+    }
+}
+
+/// What a parcel without a reply means.
+#[cold]
+pub(crate) fn handler_failed() -> Result<Response> {
+    Err(Error::internal("the request failed inside the server").with_effect(Effect::Unknown))
+}
+
+// A message is moved about ten times on its way, and each move of a large one is a call of memcpy.
+const _: () = assert!(size_of::<Ask>() <= 64 && size_of::<Answer>() <= 64);
 
 /// What travels in the request queue.
 pub(crate) enum Ask {
@@ -35,7 +65,7 @@ pub(crate) enum Ask {
         from: ShardId,
         number: u32,
         tablet: TabletId,
-        request: Request,
+        parcel: Box<Parcel>,
     },
     /// `number` is the reader's place for the stream, `serial` its name for good.
     Fragment {
@@ -61,7 +91,7 @@ pub(crate) enum Answer {
     Reply {
         from: ShardId,
         number: u32,
-        result: Result<Response>,
+        parcel: Box<Parcel>,
     },
     Batch {
         from: ShardId,

@@ -61,7 +61,7 @@ pub struct Router(Rc<Inner>);
 struct Inner {
     tablets: TabletSet,
     /// By core. The own core's entry is unused.
-    peers: Vec<Peer>,
+    peers: Vec<Rc<Peer>>,
     topology: Rc<TopologyCache>,
     /// Set once the node has met its cluster.
     network: OnceCell<Network>,
@@ -80,8 +80,8 @@ impl Router {
         dispatcher: Weak<dyn Dispatcher>,
     ) -> Router {
         let traffic = Traffic::default();
-        let peers =
-            queues.map(|(requests, answers)| Peer::new(requests, answers, encode_all, traffic.clone())).collect();
+        let peer = |(requests, answers)| Rc::new(Peer::new(requests, answers, encode_all, traffic.clone()));
+        let peers = queues.map(peer).collect();
         let topology = Rc::new(TopologyCache::new(topology));
         let (network, registry) = Default::default();
         let router = Router(Rc::new(Inner { tablets, peers, topology, network, dispatcher, traffic, registry }));
@@ -153,16 +153,17 @@ impl Router {
                     search::call(&router, router.require_network()?, tablet, Origin::ThisNode, request, None).await
                 }));
             }
-            return Handling::Pending(Box::pin(
-                async move { router.send(tablet, Origin::ThisNode, request, None).await },
-            ));
+            let origin = Origin::ThisNode;
+            return Handling::Pending(Box::pin(async move { router.send(tablet, origin, request, None).await }));
         };
         self.0.traffic.tablet_calls.increment();
         if core == self.core() {
             return self.start_here(tablet, request);
         }
-        let router = self.clone();
-        Handling::Pending(Box::pin(async move { router.peer(core)?.call(router.tablets(), tablet, request).await }))
+        match self.peer(core) {
+            Ok(peer) => Handling::Pending(peer.call(self.tablets(), tablet, request)),
+            Err(error) => Handling::Done(Err(error)),
+        }
     }
 
     /// Starts a call on this core.
@@ -420,16 +421,15 @@ impl Router {
     /// Hands a batch of Raft messages to a core of this node. It may be lost, and Raft then sends it again.
     pub(crate) fn deliver(&self, core: ShardId, messages: Bytes) {
         if core == self.core() {
-            if let Some(replicas) = self.0.tablets.raft() {
-                replicas.receive(messages);
-            }
+            let Some(replicas) = self.0.tablets.raft() else { return };
+            replicas.receive(messages);
         } else if let Ok(peer) = self.peer(core) {
             self.0.traffic.core_messages.increment();
             let _ = peer.requests.try_send(Ask::Deliver(messages));
         }
     }
 
-    pub(crate) fn peer(&self, core: ShardId) -> Result<&Peer> {
+    pub(crate) fn peer(&self, core: ShardId) -> Result<&Rc<Peer>> {
         self.0.peers.get(usize::from(core.0)).ok_or_else(|| Error::internal(format!("there is no shard {core}")))
     }
 

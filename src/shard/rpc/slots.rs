@@ -28,26 +28,27 @@ impl<T> Slots<T> {
 
     /// The same, but waits as long as `max` places are taken.
     pub async fn take_within(&self, value: T, max: usize) -> u32 {
-        let max = max.min(self.max);
-        let mut value = Some(value);
-        loop {
-            let freed = {
-                let places = &mut *self.places.borrow_mut();
-                let taken = places.taken.len() - places.free.len();
-                if taken < max
-                    && let Some(number) = places.free.pop()
-                {
-                    places.taken[number as usize] = value.take();
-                    return number;
-                }
-                if taken < max {
-                    places.taken.push(value.take());
-                    return (places.taken.len() - 1) as u32;
-                }
-                self.freed.wait()
-            };
-            freed.await;
+        while self.len() >= max.min(self.max) {
+            self.freed.wait().await;
         }
+        self.insert(value)
+    }
+
+    /// Takes a place if one is free.
+    #[inline]
+    pub fn try_take(&self, value: T) -> Option<u32> {
+        (self.len() < self.max).then(|| self.insert(value))
+    }
+
+    #[inline]
+    fn insert(&self, value: T) -> u32 {
+        let places = &mut *self.places.borrow_mut();
+        let number = places.free.pop().unwrap_or_else(|| {
+            places.taken.push(None);
+            (places.taken.len() - 1) as u32
+        });
+        places.taken[number as usize] = Some(value);
+        number
     }
 
     /// Works with what is at a place; `None` if nothing is.

@@ -1,6 +1,6 @@
 //! Takes requests and replies from the core's mailbox, hands each to the part that it is for, and executes the core calls.
 
-use super::{NodeReporter, Parts, Shard, monitor};
+use super::{NodeReporter, Parts, Shard, demand, monitor, partition_size::Sizes, pauses};
 use crate::{
     base::{
         boxed::boxed,
@@ -12,14 +12,14 @@ use crate::{
     },
     control::disk_watch,
     env::{TaskClass, queue::Receiver, signal::Signal},
-    error::{Effect, Error, Result},
+    error::{Error, Result},
     rpc::{
         Dispatcher, Handling, Request, Response,
         activity::{ActivityReport, ActivityRequest},
         calls::{self, CoreReply, CoreRequest, TabletRequest},
         codec::{self, Place, Refused},
         decisions,
-        mailbox::{Answer, Ask, NO_REPLY},
+        mailbox::{Answer, Ask, NO_REPLY, Parcel},
     },
     tablet::{TabletSet, inspect},
     txn::Counts,
@@ -49,9 +49,11 @@ pub(super) struct Dispatch {
     recovered: Signal,
     on_cancel: RefCell<Option<CancelHandler>>,
     on_activity: RefCell<Option<ActivityHandler>>,
+    on_pause: RefCell<Option<pauses::PauseHandler>>,
     on_metrics: RefCell<Option<MetricsHandler>>,
     node_reporter: RefCell<Option<Rc<dyn NodeReporter>>>,
     on_row_counts: RefCell<Option<RowCountsHandler>>,
+    sizes: Sizes,
 }
 
 impl Dispatch {
@@ -92,6 +94,11 @@ impl Shard {
         *self.0.dispatch.on_activity.borrow_mut() = Some(handler);
     }
 
+    /// Sets the handler of [`calls::PauseSessions`].
+    pub fn on_pause(&self, handler: pauses::PauseHandler) {
+        *self.0.dispatch.on_pause.borrow_mut() = Some(handler);
+    }
+
     /// Sets the source of the client metrics in [`calls::GetMetrics`].
     pub fn on_metrics(&self, handler: MetricsHandler) {
         *self.0.dispatch.on_metrics.borrow_mut() = Some(handler);
@@ -114,13 +121,16 @@ impl Shard {
     /// Takes the requests of other cores until it is cancelled.
     pub(super) async fn take_requests(self, mut requests: Receiver<Ask>) {
         let mut batch = Vec::new();
-        while requests.recv_many(&mut batch).await {
+        while requests.yield_and_recv(&mut batch).await {
+            let is_alone = batch.len() == 1;
             for ask in batch.drain(..) {
                 // A handler that panics is answered by its `Responder`, and later requests are unaffected.
                 if catch_unwind(AssertUnwindSafe(|| self.take_ask(ask))).is_err() {
                     tracing::error!("a request of another core failed inside the server");
                 }
-                self.env().yield_if_needed().await;
+                if !is_alone {
+                    self.env().yield_if_needed().await;
+                }
             }
         }
     }
@@ -128,19 +138,18 @@ impl Shard {
     /// Takes the replies of other cores until it is cancelled.
     pub(super) async fn take_answers(self, mut answers: Receiver<Answer>) {
         let mut batch = Vec::new();
-        while answers.recv_many(&mut batch).await {
+        while answers.yield_and_recv(&mut batch).await {
             for answer in batch.drain(..) {
                 if let Err(error) = self.take_answer(answer) {
                     tracing::error!(%error, "an answer of another core was dropped");
                 }
             }
-            self.env().yield_if_needed().await;
         }
     }
 
     fn take_answer(&self, answer: Answer) -> Result<()> {
         match answer {
-            Answer::Reply { from, number, result } => self.router().peer(from)?.take_reply(number, result),
+            Answer::Reply { from, number, parcel } => self.router().peer(from)?.take_reply(number, parcel),
             Answer::Batch { from, number, batch } => self.fragments().take_batch(from, number, batch)?,
             Answer::End { from, number, result } => self.fragments().take_end(from, number, result)?,
             Answer::Credit { from, serial, batches } => self.fragments().take_credit(from, serial, batches),
@@ -151,7 +160,7 @@ impl Shard {
 
     fn take_ask(&self, ask: Ask) {
         match ask {
-            Ask::Call { from, number, tablet, request } => self.take_call(from, number, tablet, request),
+            Ask::Call { from, number, tablet, parcel } => self.take_call(from, number, tablet, parcel),
             Ask::Fragment { from, number, serial, tablet, request } => {
                 self.fragments().produce(from, number, serial, tablet, *request);
             }
@@ -169,7 +178,9 @@ impl Shard {
         let Refused { place, error } = refused;
         let own = self.id();
         let (to, answer) = match place {
-            Some(Place::Call { from, number }) => (from, Answer::Reply { from: own, number, result: Err(error) }),
+            Some(Place::Call { from, number }) => {
+                (from, Answer::Reply { from: own, number, parcel: Parcel::of_reply(Err(error)) })
+            }
             Some(Place::Stream { from, number }) => (from, Answer::End { from: own, number, result: Err(error) }),
             None => return tracing::error!(%error, "a request of another core was dropped"),
         };
@@ -179,20 +190,25 @@ impl Shard {
         }
     }
 
-    fn take_call(&self, from: ShardId, number: u32, tablet: TabletId, request: Request) {
+    fn take_call(&self, from: ShardId, number: u32, tablet: TabletId, mut parcel: Box<Parcel>) {
         self.0.dispatch.requests.update(|count| count + 1);
-        if let (NO_REPLY, Request::Tablet(TabletRequest::Decide(call))) = (number, &request) {
+        if let (NO_REPLY, Some(Request::Tablet(TabletRequest::Decide(call)))) = (number, &parcel.request) {
             // The coordinator repeats it with `ConfirmCommits`.
             decisions::apply(self.router(), tablet, call);
             return;
         }
-        let mut responder = Responder { shard: self.clone(), from, number, is_running: false, result: None };
+        let request = parcel.request.take();
+        let mut responder = Responder { shard: self.clone(), from, number, is_running: false, parcel: Some(parcel) };
+        let Some(request) = request else { return };
         let class =
             if matches!(request, Request::Tablet(TabletRequest::Load(_))) { TaskClass::Load } else { TaskClass::Query };
         let seldom_waits = request.seldom_waits();
-        let handling = self.router().start_here(tablet, request);
-        match if seldom_waits { handling.advance() } else { handling } {
-            Handling::Done(result) => responder.result = Some(result),
+        let mut handling = self.router().start_here(tablet, request);
+        if seldom_waits && matches!(handling, Handling::Pending(_)) {
+            handling = handling.advance();
+        }
+        match handling {
+            Handling::Done(reply) => responder.set_reply(reply),
             Handling::Pending(work) => self.env().spawn(class, responder.run(work)).detach(),
         }
     }
@@ -225,6 +241,7 @@ impl Shard {
                 CoreReply::OfferLeadership(self.control().consider_offer(&call.offer.0))
             }
             CoreRequest::GetRepairStatus(_) => CoreReply::GetRepairStatus(Proto(self.tablets().repair_status())),
+            CoreRequest::PollClock(call) => CoreReply::PollClock(self.sequencer().shared().polled(call.topology)),
             CoreRequest::GetWaits(_) => CoreReply::GetWaits(self.sequencer().shared().waits().oldest()),
             CoreRequest::FindEnded(call) => CoreReply::FindEnded(self.kv().find_ended(call.transactions)),
             CoreRequest::Ping(call) => CoreReply::Ping(self.topology_after(call.topology)),
@@ -347,8 +364,20 @@ impl Shard {
             CoreRequest::ListSstables(call) => {
                 Ok(CoreReply::ListSstables(Proto(boxed(inspect::sstables(self.tablets(), call.limit)).await)))
             }
-            other => boxed(self.session_call(other)).await,
+            other => boxed(self.placement_call(other)).await,
         }
+    }
+
+    async fn placement_call(self, request: CoreRequest) -> Result<CoreReply> {
+        Ok(match request {
+            CoreRequest::GetDemand(_) => {
+                CoreReply::GetDemand(Proto(demand::report(&self, &self.0.dispatch.sizes).await))
+            }
+            CoreRequest::FindPieces(it) => {
+                CoreReply::FindPieces(Proto(demand::find_pieces(&self, it.request.0).await?))
+            }
+            other => self.session_call(other).await?,
+        })
     }
 
     async fn set_replication_paused(&self, is_paused: bool) {
@@ -386,6 +415,10 @@ impl Shard {
             CoreRequest::GetActivity(call) => {
                 let handler = self.0.dispatch.on_activity.borrow().clone();
                 CoreReply::GetActivity(Proto(handler.map(|handler| handler(call.request.0)).unwrap_or_default()))
+            }
+            CoreRequest::PauseSessions(call) => {
+                let handler = self.0.dispatch.on_pause.borrow().clone();
+                CoreReply::PauseSessions(Proto(boxed(pauses::answer(self, handler, call.request.0)).await?))
             }
             CoreRequest::GetHistory(call) => {
                 let history = self.node_reporter().map(|reporter| reporter.history(&call.request.0));
@@ -465,14 +498,22 @@ struct Responder {
     number: u32,
     /// It is counted in [`Dispatch::running`].
     is_running: bool,
-    result: Option<Result<Response>>,
+    /// Present until it is sent.
+    parcel: Option<Box<Parcel>>,
 }
 
 impl Responder {
+    #[inline]
+    fn set_reply(&mut self, reply: Result<Response>) {
+        if let Some(parcel) = &mut self.parcel {
+            parcel.reply = Some(reply);
+        }
+    }
+
     async fn run(mut self, work: impl Future<Output = Result<Response>>) {
         self.shard.0.dispatch.running.update(|count| count + 1);
         self.is_running = true;
-        self.result = Some(work.await);
+        self.set_reply(work.await);
         drop(self);
     }
 }
@@ -480,11 +521,8 @@ impl Responder {
 impl Drop for Responder {
     fn drop(&mut self) {
         self.shard.0.dispatch.running.update(|count| count - u64::from(self.is_running));
-        let result = self.result.take().unwrap_or_else(|| {
-            Err(Error::internal("the request failed inside the server").with_effect(Effect::Unknown))
-        });
-        if let Ok(peer) = self.shard.router().peer(self.from) {
-            peer.answer(Answer::Reply { from: self.shard.id(), number: self.number, result });
+        if let (Some(parcel), Ok(peer)) = (self.parcel.take(), self.shard.router().peer(self.from)) {
+            peer.answer(Answer::Reply { from: self.shard.id(), number: self.number, parcel });
         }
     }
 }

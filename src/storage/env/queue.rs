@@ -38,9 +38,9 @@ pub enum TrySendError<T> {
 pub fn bounded<T: Send + 'static>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     assert!(capacity > 0, "a queue needs room for at least one message");
     let (channel, messages) = flume::bounded(capacity);
-    let (closed, has_news, receiver, blocked_senders) = Default::default();
-    let shared =
-        Arc::new(Shared { messages, closed, has_news, receiver, senders: AtomicUsize::new(1), blocked_senders });
+    let (closed, has_news, receiver, blocked_senders, has_blocked) = Default::default();
+    let senders = AtomicUsize::new(1);
+    let shared = Arc::new(Shared { messages, closed, has_news, receiver, senders, blocked_senders, has_blocked });
     (Sender { channel, shared: shared.clone() }, Receiver { shared })
 }
 
@@ -53,6 +53,8 @@ struct Shared<T> {
     receiver: Mutex<Option<Waker>>,
     senders: AtomicUsize,
     blocked_senders: Mutex<Vec<Waker>>,
+    /// A sender may be blocked. It changes only under their lock, which the receiver otherwise need not take.
+    has_blocked: AtomicBool,
 }
 
 impl<T> Shared<T> {
@@ -73,8 +75,12 @@ impl<T> Shared<T> {
         }
     }
 
+    #[cold]
     fn wake_senders(&self) {
-        let wakers = std::mem::take(&mut *self.blocked_senders());
+        let mut blocked = self.blocked_senders();
+        self.has_blocked.store(false, Ordering::SeqCst);
+        let wakers = std::mem::take(&mut *blocked);
+        drop(blocked);
         wakers.into_iter().for_each(Waker::wake);
     }
 }
@@ -116,8 +122,9 @@ impl<T> Sender<T> {
     }
 
     fn poll_room(&self, context: &mut Context<'_>) -> Poll<()> {
-        // The receiver takes this lock after it has made room: either the check sees the room, or the receiver sees the waker.
+        // The receiver reads the flag after it has made room: either the check sees the room, or the receiver sees the flag.
         let mut blocked = self.shared.blocked_senders();
+        self.shared.has_blocked.store(true, Ordering::SeqCst);
         if !self.channel.is_full() || self.is_closed() {
             return Poll::Ready(());
         }
@@ -169,14 +176,34 @@ impl<T> Receiver<T> {
         poll_fn(|context| self.poll_many(into, context)).await
     }
 
+    /// The same, but other tasks get a turn first. So a loop around it cannot keep the core, and needs no clock to know that.
+    pub fn yield_and_recv(&mut self, into: &mut Vec<T>) -> impl Future<Output = bool> {
+        let mut has_yielded = false;
+        poll_fn(move |context| {
+            if std::mem::replace(&mut has_yielded, true) {
+                return self.poll_many(into, context);
+            }
+            if self.shared.senders.load(Ordering::SeqCst) == 0 || !self.register(context) {
+                context.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+    }
+
+    /// Leaves the waker for the next sender. False if there is news already, of which no sender may tell it.
+    #[inline]
+    fn register(&self, context: &Context<'_>) -> bool {
+        // A sender sets the flag before it takes the waker: either this check sees the flag, or the sender sees the waker.
+        self.shared.replace_receiver(Some(context.waker().clone()));
+        !self.shared.has_news.load(Ordering::SeqCst)
+    }
+
     fn poll_many(&mut self, into: &mut Vec<T>, context: &Context<'_>) -> Poll<bool> {
         while self.try_recv_many(into) == 0 {
             if self.shared.senders.load(Ordering::SeqCst) == 0 {
                 return Poll::Ready(self.try_recv_many(into) > 0);
             }
-            // A sender sets the flag before it takes the waker: either this check sees the flag, or the sender sees the waker.
-            self.shared.replace_receiver(Some(context.waker().clone()));
-            if !self.shared.has_news.load(Ordering::SeqCst) {
+            if self.register(context) {
                 return Poll::Pending;
             }
         }
@@ -194,7 +221,9 @@ impl<T> Receiver<T> {
             few @ 0..=4 => into.extend(messages.try_iter().take(few)),
             _ => into.extend(messages.drain()),
         }
-        self.shared.wake_senders();
+        if self.shared.has_blocked.load(Ordering::SeqCst) {
+            self.shared.wake_senders();
+        }
         into.len() - before
     }
 }

@@ -34,11 +34,16 @@ use crate::{
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
 
 type Commits = BTreeMap<TabletId, Vec<Commit>>;
 
-/// The commits of the last [`FORGET_DELAY`].
+/// See [`confirm_delay`].
+const DELAY_PER_CORE: Duration = Duration::from_millis(30);
+const DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The commits of the last [`confirm_delay`].
 #[derive(Default)]
 pub struct Unconfirmed {
     by_participant: RefCell<Commits>,
@@ -80,8 +85,17 @@ pub(super) fn announce(kv: &Kv, id: TransactionId, participants: &[TabletId], at
     true
 }
 
+/// How long commits are collected. A round calls each participant twice, so a node with more cores makes fewer rounds. A cluster
+/// cannot wait longer, because it may lose an announcement, and readers then wait for the round.
+fn confirm_delay(router: &Router) -> Duration {
+    if router.has_other_nodes() {
+        return FORGET_DELAY;
+    }
+    (DELAY_PER_CORE * router.cores().len() as u32).clamp(FORGET_DELAY, DELAY_MAX)
+}
+
 async fn collect(kv: Kv) {
-    kv.router().env().sleep(FORGET_DELAY).await;
+    kv.router().env().sleep(confirm_delay(kv.router())).await;
     let mut commits = kv.0.unconfirmed.by_participant.take();
     for tries in 1.. {
         let Err(error) = confirm_and_forget(kv.router(), &mut commits).await else { return };

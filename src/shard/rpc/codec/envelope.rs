@@ -18,7 +18,7 @@ use crate::{
     base::ids::{ShardId, TabletId},
     catalog::Catalog,
     error::{Effect, Error, Result},
-    rpc::mailbox::{Answer, Ask},
+    rpc::mailbox::{Answer, Ask, Parcel, handler_failed},
 };
 use std::sync::Arc;
 
@@ -87,7 +87,8 @@ pub struct Refused {
 /// Adds what is asked to a buffer.
 pub fn encode_ask(ask: &Ask, catalog: &Arc<Catalog>, out: &mut Vec<u8>) -> Result<()> {
     match ask {
-        Ask::Call { from, number, tablet, request } => {
+        Ask::Call { from, number, tablet, parcel } => {
+            let request = parcel.request.as_ref().ok_or_else(|| Error::internal("a call has no request"))?;
             Header { kind: CALL, from: *from, number: *number, serial: 0, tablet: *tablet }.write(out);
             encode(request, Some(catalog), out)
         }
@@ -113,7 +114,7 @@ pub fn decode_ask(bytes: &[u8], catalog: &Arc<Catalog>) -> Result<Ask, Refused> 
     let Header { kind, from, number, serial, tablet } = header;
     match kind {
         CALL => match decode(rest, Some(catalog)) {
-            Ok(request) => Ok(Ask::Call { from, number, tablet, request }),
+            Ok(request) => Ok(Ask::Call { from, number, tablet, parcel: Parcel::of_request(request) }),
             Err(error) => Err(Refused { place: Some(Place::Call { from, number }), error }),
         },
         FRAGMENT => match decode(rest, Some(catalog)) {
@@ -128,9 +129,12 @@ pub fn decode_ask(bytes: &[u8], catalog: &Arc<Catalog>) -> Result<Ask, Refused> 
 /// Adds an answer to a buffer.
 pub fn encode_answer(answer: &Answer, out: &mut Vec<u8>) -> Result<()> {
     match answer {
-        Answer::Reply { from, number, result } => {
+        Answer::Reply { from, number, parcel } => {
             Header { kind: REPLY, from: *from, number: *number, serial: 0, tablet: NONE }.write(out);
-            encode(result, None, out)
+            match &parcel.reply {
+                Some(reply) => encode(reply, None, out),
+                None => encode(&handler_failed(), None, out),
+            }
         }
         Answer::Batch { from, number, batch } => {
             Header { kind: BATCH, from: *from, number: *number, serial: 0, tablet: NONE }.write(out);
@@ -156,7 +160,7 @@ pub fn encode_answer(answer: &Answer, out: &mut Vec<u8>) -> Result<()> {
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer> {
     let (Header { kind, from, number, serial, .. }, rest) = Header::read(bytes)?;
     match kind {
-        REPLY => Ok(Answer::Reply { from, number, result: flat(rest) }),
+        REPLY => Ok(Answer::Reply { from, number, parcel: Parcel::of_reply(flat(rest)) }),
         BATCH => Ok(Answer::Batch { from, number, batch: decode(rest, None)? }),
         END => Ok(Answer::End { from, number, result: flat(rest) }),
         CREDIT => {

@@ -14,7 +14,7 @@ use crate::{
     rpc::{
         Reread,
         calls::{self, CoreRequest, FragmentCall, NodeLocal, TabletRequest},
-        mailbox::{Answer, Ask},
+        mailbox::{Answer, Ask, Parcel},
     },
     sql::{
         expr::{Expr, function::AggregateFunction},
@@ -292,7 +292,7 @@ fn envelopes_say_who_is_to_be_told() {
     let (from, number, serial, tablet) = (ShardId(3), 4, u64::MAX, TabletId(70_000));
     let request = Box::new(fragment(calling("Pi"), None));
     for ask in [
-        Ask::Call { from, number, tablet, request: Request::of(calls::Flush) },
+        Ask::Call { from, number, tablet, parcel: Parcel::of_request(Request::of(calls::Flush)) },
         Ask::Fragment { from, number, serial, tablet, request },
         Ask::Cancel { from, serial },
     ] {
@@ -311,7 +311,7 @@ fn envelopes_say_who_is_to_be_told() {
         assert_eq!((refused.place, refused.error.effect()), (place, Effect::NotDone));
     }
     for answer in [
-        Answer::Reply { from, number, result: Ok(Response::Tablet(calls::TabletReply::Flush(()))) },
+        Answer::Reply { from, number, parcel: Parcel::of_reply(Ok(Response::Tablet(calls::TabletReply::Flush(())))) },
         Answer::Batch { from, number, batch: Batch::default() },
         Answer::End { from, number, result: Ok(Box::new(summary())) },
         Answer::Credit { from, serial, batches: 5 },
@@ -322,8 +322,8 @@ fn envelopes_say_who_is_to_be_told() {
         assert_eq!(bytes, again);
         bytes.push(0);
         match (answer, decode_answer(&bytes)) {
-            (Answer::Reply { .. }, Ok(Answer::Reply { result, .. })) => {
-                assert_eq!(result.unwrap_err().effect(), Effect::Unknown);
+            (Answer::Reply { .. }, Ok(Answer::Reply { parcel, .. })) => {
+                assert_eq!(parcel.reply.unwrap().unwrap_err().effect(), Effect::Unknown);
             }
             (Answer::End { .. }, Ok(Answer::End { result, .. })) => {
                 assert_eq!(result.unwrap_err().effect(), Effect::Unknown);

@@ -11,15 +11,21 @@ use std::{
     ptr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicU8, Ordering::SeqCst},
     },
     task::Waker,
 };
 
+/// No waker is left here, and the core will look before it sleeps.
+const AWAKE: u8 = 0;
+/// Wakers are left here.
+const RUNG: u8 = 1;
+/// The next waker must ring the bell.
+const ASLEEP: u8 = 2;
+
 #[derive(Default)]
 struct State {
     wakers: Vec<Waker>,
-    sleeps: bool,
     /// Ends a sleep. `None` once the core has ended: wakers may outlive it, and must not keep a descriptor open.
     bell: Option<Arc<mio::Waker>>,
 }
@@ -27,8 +33,8 @@ struct State {
 /// Shared between a core and all that send to it.
 pub(super) struct Doorbell {
     state: Mutex<State>,
-    /// Whether there are wakers, for a look without the lock.
-    rung: AtomicBool,
+    /// It enters and leaves [`RUNG`] only under the lock. So the core looks and sleeps without that.
+    phase: AtomicU8,
 }
 
 thread_local! {
@@ -40,7 +46,7 @@ impl Doorbell {
     /// The doorbell of this thread's core from now on.
     pub(super) fn install(bell: mio::Waker) -> Arc<Doorbell> {
         let state = Mutex::new(State { bell: Some(Arc::new(bell)), ..State::default() });
-        let doorbell = Arc::new(Doorbell { state, rung: AtomicBool::new(false) });
+        let doorbell = Arc::new(Doorbell { state, phase: AtomicU8::new(AWAKE) });
         CURRENT.set(Arc::as_ptr(&doorbell));
         doorbell
     }
@@ -54,6 +60,7 @@ impl Doorbell {
     }
 
     /// Wakes a task of the core, from any thread.
+    #[inline(never)]
     pub(super) fn wake(&self, waker: Waker) {
         let bell = {
             let mut state = self.lock();
@@ -61,8 +68,7 @@ impl Doorbell {
                 return;
             }
             state.wakers.push(waker);
-            self.rung.store(true, Ordering::Release);
-            if std::mem::take(&mut state.sleeps) { state.bell.clone() } else { None }
+            if self.phase.swap(RUNG, SeqCst) == ASLEEP { state.bell.clone() } else { None }
         };
         if let Some(Err(error)) = bell.map(|bell| bell.wake()) {
             tracing::error!("cannot ring at a core, which hears of it when something else wakes it: {error}");
@@ -71,7 +77,7 @@ impl Doorbell {
 
     #[inline]
     pub(super) fn is_rung(&self) -> bool {
-        self.rung.load(Ordering::Acquire)
+        self.phase.load(SeqCst) == RUNG
     }
 
     /// On the core: uses the wakers left here; whether there were any. `spare` is empty before and after.
@@ -80,7 +86,7 @@ impl Doorbell {
             return false;
         }
         let mut state = self.lock();
-        self.rung.store(false, Ordering::Release);
+        self.phase.store(AWAKE, SeqCst);
         std::mem::swap(&mut state.wakers, spare);
         drop(state);
         spare.drain(..).for_each(Waker::wake);
@@ -89,9 +95,7 @@ impl Doorbell {
 
     /// On the core: it is about to sleep. False when there is a waker to use first.
     pub(super) fn may_sleep(&self) -> bool {
-        let mut state = self.lock();
-        state.sleeps = state.wakers.is_empty();
-        state.sleeps
+        self.phase.compare_exchange(AWAKE, ASLEEP, SeqCst, SeqCst).is_ok()
     }
 
     /// The core ends: wakers are kept no more, for they keep the doorbell in turn.
@@ -101,6 +105,7 @@ impl Doorbell {
 
     /// On the core: nobody needs to ring any more.
     pub(super) fn end_sleep(&self) {
-        self.lock().sleeps = false;
+        // It fails if the core was rung, which it must still find out.
+        let _ = self.phase.compare_exchange(ASLEEP, AWAKE, SeqCst, SeqCst);
     }
 }

@@ -255,36 +255,43 @@ impl Network {
         self.wake_ready()
     }
 
-    /// Has the thread wait until something is ready or a timer is due. [`Network::wake_ready`] tells those who wait.
-    pub(super) fn wait(&self) {
+    /// Has the thread wait until something is ready or a timer is due, and reads the clock. [`Network::wake_ready`] tells those who wait.
+    pub(super) fn wait(&self) -> Instant {
         let began = Instant::now();
         let Some(polling) = &self.polling else {
-            self.sleep();
-            return self.runnable.meter.note_wait(began.elapsed());
+            self.sleep(began);
+            let now = self.clock.read();
+            self.runnable.meter.note_wait(now - began);
+            return now;
         };
         if self.doorbell.is_rung() || self.timers.is_due(began) {
-            return self.take_events(Some(Duration::ZERO));
+            self.take_events(Some(Duration::ZERO));
+            return self.clock.read();
         }
         let has_work = || {
             self.take_events(Some(Duration::ZERO));
             !self.events.borrow().is_empty() || self.doorbell.is_rung()
         };
+        let mut polled_until = began;
         let yield_cpu = || {
             std::thread::yield_now();
-            Instant::now()
+            polled_until = Instant::now();
+            polled_until
         };
         let mut polling = polling.borrow_mut();
         if !polling.poll(began, has_work, yield_cpu) {
-            self.sleep();
+            self.sleep(polled_until);
         }
-        let waited = began.elapsed();
+        let now = self.clock.read();
+        let waited = now - began;
         polling.note_wait(waited);
         self.runnable.meter.note_wait(waited);
+        now
     }
 
     #[inline]
-    fn sleep(&self) {
-        self.take_events(if self.doorbell.may_sleep() { self.timers.next_in() } else { Some(Duration::ZERO) });
+    fn sleep(&self, now: Instant) {
+        self.take_events(if self.doorbell.may_sleep() { self.timers.next_in(now) } else { Some(Duration::ZERO) });
         self.doorbell.end_sleep();
     }
 

@@ -32,6 +32,7 @@ impl Network {
     /// The pump; runs until the core's last task is gone.
     pub(super) async fn run(&self) {
         while !self.runnable.has_ended() || self.due_dma().is_some() {
+            let mut woke_at = None;
             if self.runnable.any()
                 || self.has_output()
                 || self.idle_deadline.get().is_some()
@@ -39,13 +40,14 @@ impl Network {
             {
                 self.look();
             } else {
-                self.wait();
+                woke_at = Some(self.wait());
                 self.wake_ready();
             }
             if let Some(dma) = self.due_dma() {
                 dma.round().await;
+                woke_at = None;
             }
-            let began = self.clock.read();
+            let began = woke_at.unwrap_or_else(|| self.clock.read());
             self.runnable.meter.begin_turn(self.clock.last());
             self.timers.fire(began);
             if self.idle_deadline.get().is_some_and(|deadline| !self.runnable.any_urgent() || began >= deadline) {
@@ -67,6 +69,7 @@ impl Network {
     }
 
     /// Whether anything waits for the end of a turn.
+    #[inline]
     pub(super) fn has_output(&self) -> bool {
         self.files.is_wanted() || self.outbox.is_wanted() || self.has_stages()
     }
@@ -112,7 +115,9 @@ impl Network {
         if let Some(dma) = self.due_dma() {
             dma.round().await;
         }
-        self.outbox.send();
+        if self.outbox.is_wanted() {
+            self.outbox.send();
+        }
         self.turns.update(|turns| turns + 1);
         self.wake_stage(Stage::Next);
     }

@@ -266,8 +266,13 @@ impl Runnable {
         self.is_long.set(false);
         let before = self.steps.get();
         let mut left = with_queue(TaskClass::Query, |queue| queue.len()).unwrap_or(0);
+        let is_alone = left == 1;
         loop {
             left -= self.run(TaskClass::Query, left.min(STEPS_PER_CHOICE));
+            // A reply from another core takes two steps: the mailbox's and the caller's. They need no round of the pump between them.
+            if is_alone && READY.get() == only(TaskClass::Query) && !self.is_long.get() {
+                self.run(TaskClass::Query, 1);
+            }
             self.run(TaskClass::Log, STEPS_PER_CHOICE);
             if READY.get() == only(TaskClass::Replication) && self.workers.get() == 0 {
                 self.run(TaskClass::Replication, STEPS_PER_CHOICE);

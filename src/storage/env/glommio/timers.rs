@@ -27,17 +27,26 @@ impl Timers {
     }
 
     /// How long it is until the first one is due.
-    pub(super) fn next_in(&self) -> Option<Duration> {
+    pub(super) fn next_in(&self, now: Instant) -> Option<Duration> {
         let waiting = self.waiting.borrow();
-        waiting.first_key_value().map(|((time, _), _)| time.saturating_duration_since(Instant::now()))
+        waiting.first_key_value().map(|((time, _), _)| time.saturating_duration_since(now))
     }
 
+    #[inline]
     pub(super) fn is_due(&self, now: Instant) -> bool {
         self.waiting.borrow().first_key_value().is_some_and(|((time, _), _)| *time <= now)
     }
 
     /// Wakes those whose time has come.
+    #[inline]
     pub(super) fn fire(&self, now: Instant) {
+        if self.is_due(now) {
+            self.fire_due(now);
+        }
+    }
+
+    #[inline(never)]
+    fn fire_due(&self, now: Instant) {
         let mut waiting = self.waiting.borrow_mut();
         while let Some(due) = waiting.first_entry().filter(|first| first.key().0 <= now) {
             due.remove().wake();
