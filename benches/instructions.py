@@ -3,7 +3,7 @@
 
 For each operation it prints instructions, allocations, calls of memcpy, and the code that at least every fourth operation runs.
 On one core it fails if a count exceeds that in instructions.json by 5 %. The recorded counts are those of
-`cargo build --release --workspace` on x86-64.
+`cargo build --release --workspace` on x86-64. With `--tables spread` on 16 cores it fails if a count exceeds its budget.
 
 The counts of reads do not depend on a quiet machine; those of writes can vary by some percent.
 They leave out what an idle node does in the same time, the kernel, cache misses and waiting.
@@ -26,6 +26,10 @@ from workload import NAMES, Workload, operations_in_run, run, writes
 
 RECORDED = Path(__file__).with_suffix(".json")
 RISE_MAX = 1.05
+# The most instructions when the tables are spread over this many cores.
+BUDGET_CORES = 16
+BUDGETS = {"read": 21_000, "literal": 35_000, "by-unique": 34_000, "by-index": 70_000, "scattered": 100_000}
+BUDGETS |= {"ordered": 85_000, "tpcb": 250_000}
 KINDS = ["instructions", "allocations"]
 # Allocations vary with the speed of the machine, and more for an operation that waits for the log.
 READ_MARGIN, WRITE_MARGIN = 0.75, 5.0
@@ -82,17 +86,22 @@ def profiles(options: argparse.Namespace, cores: int) -> Iterator[tuple[str, Pro
         workload = Workload(binary, folder, port)
         memory = max(512, 256 * cores)
         flags = [f"--cores={cores}", f"--memory={memory}MiB", "--io-backend=portable", *workload.make_certificates()]
+        flags += [] if options.tables == "hashed" else ["--defaults=scalable"]
         with local_node.running(binary, folder, port, flags) as node:
+            if options.tables == "small":
+                workload.set("auto-split-bytes", "1GiB")
             workload.load()
+            if options.tables == "spread":
+                workload.spread()
             # Compactions and the scrub would count as much as thousands of reads.
             workload.sql("VACUUM FULL", "ANALYZE")
-            run(binary, "setting", "set", "scrub-rate", 0, f"--http-port={port + 1}")
+            workload.set("scrub-rate", 0)
             time.sleep(SETTLE_SECONDS)
             node.terminate()
             node.wait()
         wrapper = [*callgrind.COMMAND, f"--callgrind-out-file={folder / 'out'}"]
         with local_node.running(binary, folder, port, flags, wrapper) as node:
-            workload.fill_cache()
+            workload.fill_cache(cores > 1 and options.tables == "hashed")
             idle = undisturbed(folder, node.pid, lambda _: time.sleep(IDLE_SECONDS))
             first_write = next(filter(writes, options.only), None)
             for name in options.only:
@@ -129,12 +138,20 @@ def regressions(counted: Counts, recorded: Counts, kinds: list[str]) -> Iterator
                 yield f"{name}: {counts[kind]} {kind}, but {recorded[name][kind]} are recorded"
 
 
+def over_budget(counted: Counts) -> Iterator[str]:
+    for name, budget in BUDGETS.items():
+        if name in counted and counted[name]["instructions"] > budget:
+            yield f"{name}: {counted[name]['instructions']} instructions, but the budget is {budget}"
+
+
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
     add("binary", help="the program distdb; the driver's operations need loadtest beside it")
     add("--only", nargs="+", choices=NAMES, default=NAMES, metavar="NAME", help=", ".join(NAMES))
-    add("--cores", type=int, nargs="+", default=[1], help="such as 1 2 16; only the counts on one core are compared")
+    add("--cores", type=int, nargs="+", default=[1], help="such as 1 2 16")
+    placed = "hashed over all cores, or with --defaults scalable: small on one core, or spread over all by ranges"
+    add("--tables", choices=["hashed", "small", "spread"], default="hashed", help=placed)
     add("--port", type=int, default=18900, help="the first of 100 ports")
     add("--operations", type=int, default=400, help="fewer find the cache colder than the recorded ones did")
     add("--top", type=int, default=0, help="list this many functions")
@@ -142,8 +159,8 @@ def parse() -> argparse.Namespace:
     add("--compare", nargs="*", choices=KINDS, default=KINDS, help="other profiles match only in allocations")
     add("--record", action="store_true", help=f"write the counts to {RECORDED.name} instead of comparing them")
     options = parser.parse_args()
-    if options.record and 1 not in options.cores:
-        parser.error("only counts on one core are recorded")
+    if options.record and (1 not in options.cores or options.tables != "hashed"):
+        parser.error("only counts of hashed tables on one core are recorded")
     if min(options.cores) < 1:
         parser.error("a node needs at least one core")
     if missing := [it for it in (options.binary, "valgrind", "psql", "pgbench") if not shutil.which(it)]:
@@ -169,7 +186,10 @@ def main() -> None:
     options = parse()
     recorded: Counts = json.loads(RECORDED.read_text())
     by_cores = {cores: count_on(cores, options) for cores in options.cores}
-    counted = by_cores.get(1, {})
+    has_budgets = options.tables == "spread" and "instructions" in options.compare
+    if has_budgets and (exceeded := list(over_budget(by_cores.get(BUDGET_CORES, {})))):
+        sys.exit("\n".join([*exceeded, "Find the cause with --call-graphs."]))
+    counted = by_cores.get(1, {}) if options.tables == "hashed" else {}
     if options.record:
         lines = (f'  "{name}": {json.dumps(counts)}' for name, counts in (recorded | counted).items())
         RECORDED.write_text("{\n" + ",\n".join(lines) + "\n}\n")

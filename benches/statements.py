@@ -34,6 +34,11 @@ SCHEMA = [
     "CREATE TABLE orders (id bigserial PRIMARY KEY, owner int REFERENCES users, note text)",
     "CREATE INDEX ON orders (owner)",
     "ANALYZE users",
+    # Like the users, but the five members of a team have distant keys.
+    "CREATE TABLE members (id int PRIMARY KEY, code int, team int, visits int)",
+    "INSERT INTO members SELECT n, n, n % 4000, 0 FROM generate_series(1, 20000) n",
+    "CREATE INDEX ON members (team)",
+    "ANALYZE members",
 ]
 USER = "\\set u random(1, 20000)\n\\set t :u / 5\n"
 BY_INDEX = USER + "SELECT * FROM users WHERE team = :t;\n"
@@ -51,6 +56,7 @@ SCRIPTS = {
     "join-unprepared": Script(JOIN, "extended"),
     "by-unique": Script(USER + "SELECT * FROM users WHERE code = :u;\n"),
     "by-index": Script(BY_INDEX),
+    "scattered": Script(USER + "SELECT * FROM members WHERE team = :t;\n"),
     "insert": Script(INSERT),
     "insert-child": Script(USER + "INSERT INTO orders (owner, note) VALUES (:u, 'x') RETURNING id;\n"),
     "upsert": Script(USER + "INSERT INTO ins VALUES (:u, 'x') ON CONFLICT (id) DO UPDATE SET v = excluded.v;\n"),

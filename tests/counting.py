@@ -7,7 +7,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "benches"))
 from callgrind import ALLOCATES, Profile
-from instructions import regressions
+from instructions import over_budget, regressions
 
 DUMP = """ob=distdb
 fn=distdb::kv::get
@@ -47,6 +47,11 @@ class Counting(unittest.TestCase):
     def test_one_more_allocation_fails(self):
         self.assertEqual(compared(50_000, 2.3, kinds=["allocations"]), [])
         self.assertEqual(compared(50_000, 3, kinds=["allocations"]), ["read: 3 allocations, but 2 are recorded"])
+
+    def test_a_count_over_its_budget_fails(self):
+        self.assertEqual(list(over_budget({"read": {"instructions": 21_000}, "join": {"instructions": 99_000}})), [])
+        exceeded = list(over_budget({"read": {"instructions": 21_001}}))
+        self.assertEqual(exceeded, ["read: 21001 instructions, but the budget is 21000"])
 
     def test_an_operation_without_a_record_fails(self):
         self.assertEqual(compared(1, 0, "new", ["allocations"]), ["new: no allocations are recorded"])

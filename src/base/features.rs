@@ -87,6 +87,16 @@ features! {
     /// Indexes record the revision of the functions that computed their keys. `citext` has collations, and an ICU keyword can turn
     /// off a default of its language.
     CorrectedKeys = 24, "corrected_keys";
+    /// One call serves short scans of several key ranges.
+    RangeProbes = 25, "range_probes";
+    /// The leader of the system tablet draws the values of ordered sequences.
+    SequenceDraws = 26, "sequence_draws";
+    /// An index has its own range keyspace.
+    IndexKeyspaces = 27, "index_keyspaces";
+    /// The cluster chooses the ranges of a table and the placement of its indexes, and a table changes its partitioning.
+    AutoPartitioning = 28, "auto_partitioning";
+    /// The timestamp oracle reads the clocks of all members when its epochs are too far ahead of the wall clock.
+    ClockPolls = 29, "clock_polls";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

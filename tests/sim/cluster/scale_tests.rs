@@ -42,7 +42,7 @@ struct Survey {
 }
 
 /// One tablet for each core, which makes large clusters cheap to simulate.
-fn lean(seed: u64) -> Plan {
+pub(super) fn lean(seed: u64) -> Plan {
     Plan { settings: Settings { tablets_per_core: 1, ..Settings::default() }, sleep_ticks: 10, ..plan(seed) }
 }
 
@@ -120,7 +120,7 @@ fn assert_flat(shapes: impl Iterator<Item = Shape>) {
 }
 
 /// The sizes of every run, and those that take minutes if `DISTDB_LARGE` is set.
-fn sizes<T: Copy>(small: &'static [T], large: &'static [T]) -> impl Iterator<Item = T> {
+pub(super) fn sizes<T: Copy>(small: &'static [T], large: &'static [T]) -> impl Iterator<Item = T> {
     let is_wanted = std::env::var_os("DISTDB_LARGE").is_some();
     small.iter().chain(large.iter().filter(move |_| is_wanted)).copied()
 }
