@@ -7,6 +7,7 @@ use crate::{
         limits::{ANTI_ENTROPY_SECONDS, OP_LOG_BYTES, SCRUB_BYTES_PER_SECOND, SPLIT_BYTES},
         sqlstate::SqlState,
     },
+    cluster::Settings,
     config,
 };
 use clap::{Args, Subcommand, ValueEnum};
@@ -75,6 +76,10 @@ enum Name {
     ScrubInterval,
     /// Seconds of history kept for AS OF SYSTEM TIME and `backup --as-of` [default: 0]
     HistoryRetention,
+    /// Size up to which an `auto` table or a global index stays in one partition [default: 8MiB]
+    AutoSplitBytes,
+    /// Operations per second from which a core gives away parts of `auto` tables; 0 also stops index conversions [default: 10000]
+    AutoSplitOps,
 }
 
 impl Name {
@@ -90,6 +95,8 @@ impl Name {
             Name::ScrubRate => "scrub_rate",
             Name::HistoryRetention => "history_retention",
             Name::ScrubInterval => "scrub_interval",
+            Name::AutoSplitBytes => "auto_split_bytes",
+            Name::AutoSplitOps => "auto_split_ops",
         }
     }
 
@@ -103,6 +110,14 @@ impl Name {
                 let message = format!("{} cannot be \"{text}\"", self.key().replace('_', "-"));
                 let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
                 error.with_hint("Give a size of at least 1MiB, for example 256MiB.")
+            }),
+            Name::AutoSplitBytes => config::parse_bytes(&text).ok_or_else(|| {
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("auto-split-bytes cannot be \"{text}\""))
+                    .with_hint("Give a size, for example 8MiB.")
+            }),
+            Name::AutoSplitOps => text.parse().map_err(|_| {
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("auto-split-ops cannot be \"{text}\""))
+                    .with_hint("Give operations per second, or 0 to place tables by their size alone.")
             }),
             Name::DiskReserve => config::parse_bytes(&text).ok_or_else(|| {
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("disk-reserve cannot be \"{text}\""))
@@ -129,6 +144,11 @@ impl Name {
     fn line(self, settings: &Value) -> String {
         let value = match (self, settings[self.key()].as_u64()) {
             (Name::SplitBytes, bytes) => HumanBytes(bytes.unwrap_or(SPLIT_BYTES)).to_string(),
+            (Name::AutoSplitBytes, bytes) => {
+                HumanBytes(bytes.unwrap_or(Settings::default().auto_split_bytes())).to_string()
+            }
+            (Name::AutoSplitOps, Some(0)) => "off".into(),
+            (Name::AutoSplitOps, ops) => format!("{}/s", ops.unwrap_or(Settings::default().auto_split_ops())),
             (Name::OpLogBytes, bytes) => HumanBytes(bytes.unwrap_or(OP_LOG_BYTES)).to_string(),
             (Name::DiskReserve, Some(bytes)) => HumanBytes(bytes).to_string(),
             (Name::DiskReserve, None) => "128 MiB per core, at most a quarter of the disk".into(),

@@ -32,6 +32,9 @@ pub fn check(topology: &Topology, job: JobId) -> Result<()> {
             let tablet = running(id, &|tablet| tablet.is_moving() && replica_job_id(id, tablet) == job)?;
             reversible_move(topology, id, tablet).map(drop).map_err(|reason| job.not_cancellable(&reason))
         }
+        JobId::Index(_) => Err(job
+            .not_cancellable("the cluster would start it again")
+            .with_hint("ALTER INDEX name SET (placement = 'local') keeps the index local.")),
         JobId::Split(id) => running(id, &|tablet| tablet.filled_from.is_some()).map(drop),
         JobId::Merge(id) => running(id, &|tablet| tablet.emptied_into.is_some()).map(drop),
         _ => Ok(()),

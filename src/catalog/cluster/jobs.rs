@@ -28,6 +28,8 @@ pub enum JobId {
     Rows(KeyspaceId, TabletId, TabletId),
     /// The change of this table's replication.
     Table(TableId),
+    /// The conversion of the index with this oid from local to global.
+    Index(u32),
 }
 
 impl JobId {
@@ -52,6 +54,7 @@ impl fmt::Display for JobId {
             JobId::Split(tablet) => write!(f, "split-{tablet}"),
             JobId::Table(table) => write!(f, "table-{table}"),
             JobId::Merge(tablet) => write!(f, "merge-{tablet}"),
+            JobId::Index(oid) => write!(f, "index-{oid}"),
             JobId::Spread => f.write_str("spread"),
             JobId::Rows(keyspace, source, target) => write!(f, "rows-{keyspace}-{source}-{target}"),
         }
@@ -69,6 +72,7 @@ impl FromStr for JobId {
             ("replica", &[tablet, incarnation]) => Ok(JobId::Replica(TabletId(tablet), incarnation)),
             ("split", &[tablet]) => Ok(JobId::Split(TabletId(tablet))),
             ("table", &[table]) => Ok(JobId::Table(TableId(table))),
+            ("index", &[oid]) => Ok(JobId::Index(oid)),
             ("merge", &[tablet]) => Ok(JobId::Merge(TabletId(tablet))),
             _ if text == "spread" => Ok(JobId::Spread),
             ("rows", &[keyspace, from, to]) => Ok(JobId::Rows(KeyspaceId(keyspace), TabletId(from), TabletId(to))),

@@ -16,6 +16,11 @@ use serde::{Deserialize, Serialize};
 /// What `hot_spot_interval` may be.
 const HOT_SPOT_INTERVAL_SECONDS: std::ops::RangeInclusive<u64> = 1..=86_400;
 
+/// The default and the least value of `auto_split_bytes`, and the default of `auto_split_ops`.
+const AUTO_SPLIT_BYTES: u64 = 8 << 20;
+const AUTO_SPLIT_BYTES_MIN: u64 = 256;
+const AUTO_SPLIT_OPS: u64 = 10_000;
+
 /// The default reserve has room for a log segment, a flush and the rewrite of an SSTable on each core.
 const DISK_RESERVE_BYTES_PER_CORE: u64 = 128 << 20;
 
@@ -45,6 +50,12 @@ pub struct Settings {
     pub replace_after: Option<u64>,
     /// The size above which a partition is split; `None` is [`SPLIT_BYTES`].
     pub split_bytes: Option<u64>,
+    /// The size up to which a partition of an `auto` keyspace is not split for its size; `None` is 8 MiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_split_bytes: Option<u64>,
+    /// The operations a second from which a core gives such partitions away; `None` is 10,000. With 0, load decides nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_split_ops: Option<u64>,
     /// Seconds for which Raft tables can be read as of a past time; `None` is 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_retention: Option<u64>,
@@ -85,6 +96,8 @@ impl Default for Settings {
             max_transfer_rate: None,
             replace_after: None,
             split_bytes: None,
+            auto_split_bytes: None,
+            auto_split_ops: None,
             history_retention: None,
             history_generation: 0,
             hot_spot_interval: None,
@@ -105,6 +118,16 @@ impl Settings {
     /// The size above which a partition is split.
     pub fn split_bytes(&self) -> u64 {
         self.split_bytes.unwrap_or(SPLIT_BYTES)
+    }
+
+    /// The size up to which a partition of an `auto` keyspace stays whole, unless `split_bytes` is less.
+    pub fn auto_split_bytes(&self) -> u64 {
+        self.auto_split_bytes.unwrap_or(AUTO_SPLIT_BYTES)
+    }
+
+    /// The operations a second from which a core gives such partitions away, or 0.
+    pub fn auto_split_ops(&self) -> u64 {
+        self.auto_split_ops.unwrap_or(AUTO_SPLIT_OPS)
     }
 
     /// For how long history is kept.
@@ -151,6 +174,8 @@ impl Settings {
             "max_transfer_rate" => (&mut self.max_transfer_rate, TRANSFER_BYTES_PER_SECOND_MIN..=u64::MAX),
             "replace_after" => (&mut self.replace_after, REPLACE_AFTER_SECONDS),
             "split_bytes" => (&mut self.split_bytes, SPLIT_BYTES_MIN..=u64::MAX),
+            "auto_split_bytes" => (&mut self.auto_split_bytes, AUTO_SPLIT_BYTES_MIN..=u64::MAX),
+            "auto_split_ops" => (&mut self.auto_split_ops, 0..=u64::MAX),
             "hot_spot_interval" => (&mut self.hot_spot_interval, HOT_SPOT_INTERVAL_SECONDS),
             "op_log_bytes" => (&mut self.op_log_bytes, 1 << 20..=u64::MAX),
             "disk_reserve" => (&mut self.disk_reserve, 0..=i64::MAX as u64),
@@ -161,7 +186,8 @@ impl Settings {
                 let error = refused(format!("\"{name}\" is no setting that can be changed"));
                 return Err(error.with_hint(
                     "These are max_transfer_rate, replace_after, split_bytes, hot_spot_interval, op_log_bytes, \
-                     disk_reserve, anti_entropy_interval, history_retention, scrub_rate and scrub_interval.",
+                     disk_reserve, anti_entropy_interval, history_retention, scrub_rate, scrub_interval, \
+                     auto_split_bytes and auto_split_ops.",
                 ));
             }
         };

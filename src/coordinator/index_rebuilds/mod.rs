@@ -1,4 +1,5 @@
-//! Rebuilds outdated indexes (`sql/bind/outdated_indexes.rs`), and fills the GIN indexes that were recorded without entries.
+//! Rebuilds outdated indexes (`sql/bind/outdated_indexes.rs`), fills the GIN indexes that were recorded without entries, and makes
+//! those indexes global that are marked for it (`catalog/index_conversion.rs`).
 //!
 //! A node that finds an outdated index first withdraws it from the others. Once all nodes compute the same keys, the leader of the
 //! system tablet runs REINDEX CONCURRENTLY for one index after the other. The catalog is the whole state of the job, so a restart or
@@ -10,8 +11,9 @@ mod withdraw;
 use super::state::shared::Core;
 use crate::{
     base::{boxed::boxed, datetime::tzdb, features::Feature, ids::ShardId, sqlstate::SqlState},
-    catalog::{Catalog, Index, IndexState, Object, Table, index::Outdated, system_tablet},
-    error::Error,
+    catalog::{Catalog, Index, IndexState, Object, Table, index::Outdated, index_conversion, system_tablet},
+    cluster::JobId,
+    error::{Error, Result},
     shard::Shard,
     sql::bind::{
         index_routines::{Callees, routines_of},
@@ -19,7 +21,7 @@ use crate::{
         outdated_indexes,
     },
 };
-use statement::{execute, names_of};
+use statement::{drop_copy, execute, make_global, names_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::{Rc, Weak},
@@ -98,12 +100,31 @@ fn is_left_to_owner(catalog: &Catalog, table: &Table, index: &Index) -> bool {
 }
 
 fn is_due(shard: &Shard, catalog: &Catalog, table: &Table, index: &Index) -> bool {
+    if is_to_convert(shard, catalog, table, index) {
+        return true;
+    }
     if index.awaits_entries() {
         return shard.router().is_enabled(Feature::InvertedIndexes);
     }
     index.state.is_built()
         && outdated(shard, catalog, table, index).is_some_and(|reason| all_nodes_agree(shard, reason))
         && !is_left_to_owner(catalog, table, index)
+}
+
+/// An outdated index is rebuilt first.
+fn is_to_convert(shard: &Shard, catalog: &Catalog, table: &Table, index: &Index) -> bool {
+    index_conversion::is_pending(table, index) && outdated(shard, catalog, table, index).is_none()
+}
+
+async fn rebuild(core: &Rc<Core>, catalog: &Catalog, table: &Table, index: &Index) -> Result<()> {
+    if is_to_convert(&core.shard, catalog, table, index) {
+        boxed(make_global(core, table, index)).await?;
+        tracing::info!("index \"{}\" was made global", index.name);
+    } else {
+        boxed(execute(core, "REINDEX", table, index)).await?;
+        tracing::info!("index \"{}\" was rebuilt", index.name);
+    }
+    Ok(())
 }
 
 fn is_leader(shard: &Shard) -> bool {
@@ -164,16 +185,19 @@ async fn rebuild_all(core: &Rc<Core>, backoffs: &mut BTreeMap<u32, Backoff>) -> 
     let is_clean = drop_copies(core).await;
     for (table, index) in indexes(&catalog).filter(|(table, index)| is_due(&core.shard, &catalog, table, index)) {
         let Backoff { pause, left } = earlier.remove(&index.oid).unwrap_or_default();
-        if left > 0 || !is_clean || core.stopping.get() || !is_leader(&core.shard) {
+        let has_copy = !is_clean && table.indexes.iter().any(|index| index.copy_of.is_some());
+        if left > 0 || has_copy || core.stopping.get() || !is_leader(&core.shard) {
             backoffs.insert(index.oid, Backoff { pause, left: left.saturating_sub(1) });
-        } else if let Err(error) = boxed(execute(core, "REINDEX", table, index)).await {
+            if left > 0 && index_conversion::is_pending(table, index) {
+                let cause = format!("an attempt has failed (see the log), and the next begins in {left} seconds");
+                core.shard.tablets().transfers().note_obstacle(core.shard.env(), JobId::Index(index.oid), &cause);
+            }
+        } else if let Err(error) = rebuild(core, &catalog, table, index).await {
             tracing::warn!(%error, "index \"{}\" could not be rebuilt", index.name);
             let pause = (2 * pause).clamp(1, if index.awaits_entries() { FILL_PAUSE_MAX } else { REBUILD_PAUSE_MAX });
             backoffs.insert(index.oid, Backoff { pause, left: pause });
             // The next poll tries again.
             drop_copies(core).await;
-        } else {
-            tracing::info!("index \"{}\" was rebuilt", index.name);
         }
     }
     is_clean && backoffs.is_empty()
@@ -181,12 +205,10 @@ async fn rebuild_all(core: &Rc<Core>, backoffs: &mut BTreeMap<u32, Backoff>) -> 
 
 /// Drops what failed or interrupted rebuilds have left. False if it must be tried again.
 async fn drop_copies(core: &Rc<Core>) -> bool {
-    let catalog = core.shard.catalog();
+    let (catalog, mut is_clean) = (core.shard.catalog(), true);
     for (table, index) in indexes(&catalog).filter(|(_, index)| index.copy_of.is_some()) {
         // A former leader would drop the copy that its successor is filling.
-        if !is_leader(&core.shard) || boxed(execute(core, "DROP", table, index)).await.is_err() {
-            return false;
-        }
+        is_clean &= is_leader(&core.shard) && boxed(drop_copy(core, table, index)).await.is_ok();
     }
-    true
+    is_clean
 }

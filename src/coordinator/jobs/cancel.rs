@@ -31,7 +31,9 @@ pub async fn run(core: &Rc<Core>, id: JobId) -> Result<Job> {
     core.shard.router().require_feature(Feature::PlacementRules)?;
     let job = match id {
         // These must not wait for a long schema change.
-        JobId::Node(_) | JobId::Replica(..) => cancel_in_topology(core, &core.shard.catalog(), id).await?.0,
+        JobId::Node(_) | JobId::Replica(..) | JobId::Index(_) => {
+            cancel_in_topology(core, &core.shard.catalog(), id).await?.0
+        }
         JobId::Table(table) => return keep_replication(core, table).await,
         _ => cancel_in_catalog(core, id).await?,
     };

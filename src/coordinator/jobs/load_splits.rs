@@ -1,11 +1,11 @@
 //! Splits the partitions that overload a core, and merges them again when they are cold. It runs every `hot-spot-interval` on the
-//! core that leads the system tablet, and judges the operations of that interval.
+//! core that leads the system tablet, and judges the operations of that interval. It leaves `auto` keyspaces to `auto_placement`.
 //!
 //! Every split lowers the sum of the squares of the cores' loads, so a steady load causes only a few. A load that a bound cannot
 //! divide for long, such as one hot key or ascending keys, causes none. A new leader starts its observations over.
 
 use super::{
-    cancel,
+    auto_placement, cancel,
     core_load::{CoreLoads, working_cores},
     hot_spots::{Repartitioning, Split},
     load::{self, Load},
@@ -30,17 +30,17 @@ const POLL: Duration = Duration::from_millis(500);
 
 /// A partition is hot from so many operations a second, if its core has so many times the load of the mean core.
 const HOT_OPS_PER_SECOND: f64 = 200.0;
-const HOT_CORE_RATIO: f64 = 1.4;
+pub(super) const HOT_CORE_RATIO: f64 = 1.4;
 /// It is split when it has been hot for so many intervals in a row,
-const HOT_INTERVALS: u32 = 3;
+pub(super) const HOT_INTERVALS: u32 = 3;
 /// in each of which this share of its load was below the middle of the first.
-const STEADY_SHARES: RangeInclusive<f64> = 0.15..=0.85;
+pub(super) const STEADY_SHARES: RangeInclusive<f64> = 0.15..=0.85;
 /// The least share of a partition's load that is worth a move.
 const MOVED_SHARE_MIN: f64 = 0.1;
 /// How many times the ideal load may move. Twice would only swap the roles of the two cores.
-const OVERSHOOT_MAX: f64 = 1.4;
+pub(super) const OVERSHOOT_MAX: f64 = 1.4;
 /// The most bounds that splits by load keep in a keyspace, for each core.
-const BOUNDS_PER_CORE_MAX: usize = 8;
+pub(super) const BOUNDS_PER_CORE_MAX: usize = 8;
 
 /// Two neighbours are cold if together they have fewer operations a second, and less than half of their keyspace's mean partition.
 /// So a table that is idle as a whole keeps its bounds.
@@ -72,7 +72,7 @@ struct Round<'a> {
 impl Round<'_> {
     fn decide(&mut self, load: &Load) -> Repartitioning {
         let (mut changes, keyspace) = (Repartitioning::default(), &load.keyspace);
-        if keyspace.id == SYSTEM_KEYSPACE || keyspace.is_changing() {
+        if keyspace.id == SYSTEM_KEYSPACE || keyspace.is_auto() || keyspace.is_changing() {
             return changes;
         }
         let made = keyspace.partitions().iter().filter(|partition| partition.is_split_by_load).count();
@@ -141,11 +141,13 @@ impl Round<'_> {
 
 pub(super) async fn run(core: Weak<Core>) {
     let (mut interval_began, mut streaks) = (None, None);
+    let mut auto_placement = auto_placement::Starter::default();
     while let Some(core) = running(&core) {
         let (topology, env) = (core.shard.control().topology(), core.shard.env().clone());
         let leads = core.shard.tablets().peek(topology.system_tablet()).is_some();
         if leads {
             cancel::expire_pause(&core, &topology).await;
+            auto_placement.poll(&core, &topology);
         }
         match topology.settings.hot_spot_interval.filter(|_| leads && topology.is_enabled(Feature::PlacementRules)) {
             Some(seconds) => {

@@ -4,12 +4,14 @@
 
 pub mod analyze;
 pub mod auto_analyze;
+mod auto_placement;
 mod balance;
 pub mod cancel;
 mod catalog_transaction;
 mod cleanup;
 mod core_load;
 pub mod defaults;
+pub mod home;
 pub mod hot_spots;
 pub mod load;
 mod load_splits;
@@ -18,9 +20,11 @@ mod meters;
 mod migration;
 mod multi_migration;
 mod outcomes;
+pub mod pause;
 pub mod placement;
+mod postponed;
 pub mod replication;
-mod sizes;
+pub mod sizes;
 pub mod spread;
 mod tablet;
 mod temporary;
@@ -115,7 +119,7 @@ async fn clean_tablets(core: Weak<Core>) {
 
 async fn move_partitions(core: Weak<Core>) {
     let (mut moves, mut version, mut closed_since) = (BTreeSet::new(), None, None);
-    let mut meters = meters::Meters::default();
+    let (mut meters, mut postponed) = (meters::Meters::default(), postponed::Postponed::default());
     while let Some(core) = running(&core) {
         let mut outcome = resize_tablets(&core).await;
         let catalog = core.shard.catalog();
@@ -125,16 +129,21 @@ async fn move_partitions(core: Weak<Core>) {
         }
         outcome = outcome.and(reopen_multi(&core, &mut closed_since).await);
         meters.follow(&core, &moves).await;
+        postponed.retain(|own| moves.contains(own));
         for &(keyspace, source, target) in &moves {
             // A multi-leader replica has one fence for each keyspace, so its moves take turns.
             let is_first = || moves.iter().find(|(own, ..)| *own == keyspace) == Some(&(keyspace, source, target));
             if core.shard.control().topology().is_multi(source) && !is_first() {
                 continue;
             }
-            let Some(meter) = meters.take((keyspace, source, target)) else { continue };
-            let moved = migrate(&core, keyspace, source, target, &meter).await;
-            outcome = outcome
-                .and(moved.inspect_err(|error| note_failure(&core, JobId::Rows(keyspace, source, target), error)));
+            let (own, env) = ((keyspace, source, target), core.shard.env());
+            let Some(mut attempts) = postponed.take_due(own, env.now()) else { continue };
+            let Some(meter) = meters.take(own) else { continue };
+            let moved = migrate(&core, keyspace, source, target, &meter, &mut attempts).await;
+            match moved.inspect_err(|error| note_failure(&core, JobId::Rows(keyspace, source, target), error)) {
+                Err(error) if pause::has_given_way(&error) => postponed.put(own, attempts, env.now()),
+                moved => outcome = outcome.and(moved),
+            }
         }
         let pause = outcome.map_or_else(|error| retry_after(&core, &error), |()| POLL);
         let env = core.shard.env().clone();
@@ -193,6 +202,7 @@ async fn migrate(
     source: TabletId,
     target: TabletId,
     meter: &Meter,
+    attempts: &mut postponed::Attempts,
 ) -> Result<()> {
     let Some(transactions) = led_here(core, source) else { return Ok(()) };
     core.shard.control().refresh_catalog().await?;
@@ -205,7 +215,7 @@ async fn migrate(
         boxed(multi_migration::MultiMigration::new(core, span, [source, target], transactions, meter).run()).await?;
     } else {
         let [from, to] = [source, target].map(|tablet| TabletClient { core, tablet });
-        Migration { core, span, source: from, target: to, meter }.run().await?;
+        Migration { core, span, source: from, target: to, meter }.run(attempts).await?;
     }
     tracing::info!(%keyspace, %source, %target, "partitions have moved to another tablet");
     Ok(())

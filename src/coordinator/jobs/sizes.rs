@@ -1,16 +1,16 @@
 //! Splits partitions that have outgrown the setting `split-bytes`, and merges those made that way again once they have shrunk.
 //!
 //! Each core estimates the partitions of the tablets that it leads from samples of their keys. Bounds that a user has declared
-//! or asked for are never dropped.
+//! or asked for are never dropped. `auto_placement` resizes the partitions of `auto` keyspaces, at the sizes that are given here.
 
-use super::{change_catalog, placement::pool_tablets, running};
+use super::{change_catalog, core_load::working_cores, placement::pool_tablets, running};
 use crate::{
     base::{
         ids::{KeyspaceId, TabletId},
         limits::PARTITIONS_PER_KEYSPACE_MAX,
     },
     catalog::{Catalog, Keyspace, Table},
-    cluster::Topology,
+    cluster::{Settings, Topology},
     coordinator::state::shared::Core,
     error::Result,
     tablet::raft::Turn,
@@ -54,6 +54,20 @@ struct Resize {
     end: Option<Vec<u8>>,
     /// The new bound; `None` merges the partition into the one before it.
     split_at: Option<Vec<u8>>,
+}
+
+/// The pieces of a split `auto` partition have this share of the size at which they are split again.
+pub const AUTO_PIECE_SHARE: f64 = 0.8;
+
+/// The size above which a partition is split in an `auto` keyspace of so many bytes.
+pub fn auto_split_bytes(topology: &Topology, total_bytes: u64) -> u64 {
+    auto_split_bytes_on(&topology.settings, working_cores(topology).count(), total_bytes)
+}
+
+/// The same on so many cores. A large keyspace gets one piece for each.
+pub(super) fn auto_split_bytes_on(settings: &Settings, cores: usize, total_bytes: u64) -> u64 {
+    let by_cores = (total_bytes as f64 / cores.max(1) as f64 / AUTO_PIECE_SHARE) as u64;
+    by_cores.max(settings.auto_split_bytes()).min(settings.split_bytes())
 }
 
 pub(super) async fn run(core: Weak<Core>) {
@@ -136,7 +150,7 @@ fn keyspaces_in(catalog: &Catalog, tablet: TabletId) -> Vec<(&Keyspace, Vec<&Tab
     let mut tables: BTreeMap<KeyspaceId, Vec<&Table>> = BTreeMap::new();
     catalog.tables().for_each(|table| tables.entry(table.keyspace).or_default().push(table));
     let keyspaces = tables.into_iter().filter_map(|(id, tables)| Some((&**catalog.keyspace(id)?, tables)));
-    keyspaces.filter(|(keyspace, _)| !keyspace.owned_by(tablet).is_empty()).collect()
+    keyspaces.filter(|(keyspace, _)| !keyspace.is_auto() && !keyspace.owned_by(tablet).is_empty()).collect()
 }
 
 /// Does nothing if the partition has changed since it was sampled.

@@ -115,6 +115,9 @@ impl TopologyStore {
         if matches!(&change, Change::Set { name, .. } if name == "disk_reserve") {
             self.router.require_feature(Feature::PlacementRules)?;
         }
+        if matches!(&change, Change::Set { name, .. } if name.starts_with("auto_split_")) {
+            self.router.require_feature(Feature::AutoPartitioning)?;
+        }
         if let Change::Replace { name, .. } = &change {
             // An old leader could not decode it. The lost node itself need not have the feature.
             topology.check_replaceable(name, |node, member| self.router.build_of(node, member).features)?;

@@ -96,8 +96,10 @@ impl TabletSet {
 /// The sampled median of a table's rows between two positions.
 pub(super) async fn find_median(tablet: &Tablet, Proto(request): Proto<MedianRequest>) -> Result<Proto<Median>> {
     let catalog = tablet.transactions.catalog();
-    let found =
-        catalog.table(TableId(request.table)).and_then(|table| Some((table, catalog.keyspace(table.keyspace)?)));
+    let found = catalog.table(TableId(request.table)).and_then(|table| {
+        let index = crate::base::ids::IndexId(u16::try_from(request.index).ok()?);
+        Some((table, catalog.keyspace(table.keyspace_of(index))?))
+    });
     let Some((table, keyspace)) = found else { return Ok(Proto::default()) };
     let positions = Intervals::between(&request.start, request.end.as_deref());
     let samples = tablet.transactions.sample_positions(keyspace, &[table], &positions, MEDIAN_SAMPLES).await?;

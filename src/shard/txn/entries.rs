@@ -34,6 +34,7 @@ pub(super) fn buffer_entries(transactions: &Transactions, writer: &Writer, entri
     let Ok(open) = writer.open(&mut state) else { return 0 };
     let before = open.buffer.bytes();
     for entry in &mut *entries {
+        transactions.demand().count_write(&entry.key);
         open.log_for_undo(writer.statement, &entry.key);
         let value = if let WriteKind::Put(value) = &mut entry.kind { Some(mem::take(value)) } else { None };
         open.buffer.put(mem::take(&mut entry.key), value, false, writer.statement);

@@ -44,6 +44,7 @@ impl Transactions {
             has_room.then(|| KeyVersion { value: value.map(|value| value.to_vec()), changed: changed.max(moved) })
         };
         let (tree, mut states, mut later) = (self.tree_view(&view), Vec::with_capacity(keys.len()), Vec::new());
+        self.demand().count_reads(keys.iter().map(Vec::as_slice));
         self.0.lsm.preload(keys.iter().map(Vec::as_slice));
         for (number, key) in keys.iter().enumerate() {
             let is_readable =

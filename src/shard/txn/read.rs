@@ -63,6 +63,7 @@ impl Transactions {
         if let Some(gate) = self.commit_before(view, key) {
             return Ok(Look::Wait(gate));
         }
+        self.demand().count_read(key);
         Ok(match self.0.lsm.get_cached(&self.tree_view(view), key)? {
             Cached::Found(value) => Look::Value(Some(read(&value))),
             Cached::Absent => Look::Value(None),
@@ -77,6 +78,7 @@ impl Transactions {
         if self.commit_before(view, key).is_some() {
             return Ok(None);
         }
+        self.demand().count_read(key);
         Ok(match self.0.lsm.get_cached(&self.tree_view(view), key)? {
             Cached::Found(value) => Some(Some(value)),
             Cached::Absent => Some(None),

@@ -1,9 +1,10 @@
 //! Samples of a tablet's rows by position, from which jobs estimate the sizes of partitions and choose where to split them.
 
-use super::Transactions;
+use super::{Demand, Transactions};
 use crate::{
-    base::{ids::IndexId, position::Intervals},
-    catalog::{Keyspace, Table},
+    base::{ids::StorageId, position::Intervals},
+    catalog::{Keyspace, Table, index_keyspace::leading_index},
+    cluster::proto::WeightedPosition,
     error::Result,
 };
 
@@ -18,7 +19,21 @@ pub struct PositionSample {
 }
 
 impl Transactions {
-    /// About `count` samples of each table's rows at some positions of their keyspace, ascending.
+    /// The sampler of the core's operations.
+    #[inline(always)]
+    pub fn demand(&self) -> &Demand {
+        &self.0.statistics.demand
+    }
+
+    /// Whether the tree may have versions of a storage whose transaction has not ended.
+    pub(crate) fn has_provisional_versions(&self, storage: StorageId) -> bool {
+        let state = self.0.state.borrow();
+        state.open.values().any(|open| open.spilled_storages.contains(&storage) || open.installing_version().is_some())
+            || state.pending.any(|pending| pending.spilled).is_some()
+    }
+
+    /// About `count` samples of each table's rows at some positions of their keyspace, ascending. In the keyspace of an index they
+    /// are of its entries.
     pub async fn sample_positions(
         &self,
         keyspace: &Keyspace,
@@ -28,7 +43,7 @@ impl Transactions {
     ) -> Result<Vec<PositionSample>> {
         let (partitioner, mut samples) = (keyspace.partitioner(), Vec::new());
         for table in tables {
-            let ranges = partitioner.key_ranges(table, IndexId::PRIMARY, positions);
+            let ranges = partitioner.key_ranges(table, leading_index(table, keyspace.id), positions);
             for range in &ranges {
                 let count = (count / ranges.len()).max(SAMPLES_PER_RANGE_MIN);
                 for sample in self.0.lsm.sample_keys(&range.start, &range.end, count).await? {
@@ -53,6 +68,24 @@ pub fn median(samples: &[PositionSample]) -> Option<&[u8]> {
         (lower.position != upper.position).then_some(((2 * below).abs_diff(total), upper.position.as_slice()))
     });
     bounds.min().map(|(_, position)| position)
+}
+
+/// Joins ascending samples into at most `count` pieces of about equal weight, each with its first position. Equal positions stay
+/// together.
+pub fn even_pieces(samples: &[WeightedPosition], count: usize) -> Vec<WeightedPosition> {
+    let weight_of = |samples: &[WeightedPosition]| samples.iter().map(|sample| sample.weight).sum::<u64>();
+    let (total, mut pieces) = (u128::from(weight_of(samples)) + 1, Vec::<WeightedPosition>::new());
+    let (mut below, mut last_number) = (0, 0);
+    for equal in samples.chunk_by(|one, other| one.position == other.position) {
+        let weight = weight_of(equal);
+        let number = u128::from(below + weight.div_ceil(2)) * count as u128 / total;
+        match pieces.last_mut().filter(|_| number == last_number) {
+            Some(piece) => piece.weight += weight,
+            None => pieces.push(WeightedPosition { position: equal[0].position.clone(), weight }),
+        }
+        (below, last_number) = (below + weight, number);
+    }
+    pieces
 }
 
 #[cfg(test)]

@@ -349,6 +349,7 @@ impl Transactions {
             }
         }
         open.written.count(&write.key, &write.kind);
+        self.demand().count_write(&write.key);
         open.log_for_undo(writer.statement, &write.key);
         let value = match mem::replace(&mut write.kind, WriteKind::Delete) {
             WriteKind::Put(value) | WriteKind::Insert(value) => Some(value),

@@ -167,6 +167,18 @@ pub const ALL: &[Relation] = &[
             ("winner_timestamp", INT8),
         ],
     ),
+    view(
+        13_931,
+        "index_conversions",
+        &[
+            ("schema_name", TEXT),
+            ("table_name", TEXT),
+            ("index_name", TEXT),
+            ("state", TEXT),
+            ("decided_at", DataType::of(TypeKind::Timestamptz)),
+            ("reason", TEXT),
+        ],
+    ),
     view(13_921, crate::catalog::DIVERGENT_OPS, crate::catalog::DIVERGENT_OPS_COLUMNS),
 ];
 

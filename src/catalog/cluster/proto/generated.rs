@@ -97,6 +97,9 @@ pub struct MedianRequest {
     pub start: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub end: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The index whose keyspace has the interval; 0 for that of the rows.
+    #[prost(uint32, tag = "4")]
+    pub index: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Median {
@@ -392,6 +395,79 @@ pub struct SampledPosition {
     /// The operations that it stands for.
     #[prost(uint64, tag = "3")]
     pub weight: u64,
+}
+/// What a core has served as a leader since its last such report (src/shard/shard/demand.rs). The counts are estimates.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DemandReport {
+    /// The time that it covers; 0 if the core has not counted.
+    #[prost(uint64, tag = "1")]
+    pub micros: u64,
+    /// On tables of all kinds.
+    #[prost(uint64, tag = "2")]
+    pub ops: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub partitions: ::prost::alloc::vec::Vec<PartitionDemand>,
+    #[prost(message, repeated, tag = "4")]
+    pub indexes: ::prost::alloc::vec::Vec<IndexDemand>,
+}
+/// A partition of an `auto` keyspace.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PartitionDemand {
+    #[prost(uint32, tag = "1")]
+    pub keyspace: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub end: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    /// It may have several keys.
+    #[prost(bool, tag = "5")]
+    pub is_divisible: bool,
+    #[prost(uint64, tag = "6")]
+    pub ops: u64,
+    /// Of the operations. Only a busy core sends them.
+    #[prost(message, repeated, tag = "7")]
+    pub samples: ::prost::alloc::vec::Vec<WeightedPosition>,
+}
+/// A local index of an `auto` table.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct IndexDemand {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    #[prost(uint32, tag = "2")]
+    pub oid: u32,
+    /// What its reads would have saved if it were global.
+    #[prost(double, tag = "3")]
+    pub saved_hops: f64,
+    #[prost(uint64, tag = "4")]
+    pub written_entries: u64,
+}
+/// A position with the operations or bytes that it stands for.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WeightedPosition {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub position: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub weight: u64,
+}
+/// Asks where to cut a partition of an `auto` keyspace into pieces of equal size.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CutRequest {
+    #[prost(uint32, tag = "1")]
+    pub keyspace: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub end: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(uint32, tag = "4")]
+    pub pieces: u32,
+}
+/// The first position and the bytes of each piece, ascending.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Pieces {
+    #[prost(message, repeated, tag = "1")]
+    pub pieces: ::prost::alloc::vec::Vec<WeightedPosition>,
 }
 /// The keys in a core's heavy-hitter sketch.
 #[derive(Clone, PartialEq, ::prost::Message)]

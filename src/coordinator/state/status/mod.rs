@@ -1,5 +1,6 @@
 //! The state of the cluster as operators see it: replicas, jobs and zones.
 
+pub mod index_conversions;
 pub mod job_list;
 pub mod job_obstacles;
 pub mod job_progress;

@@ -43,7 +43,9 @@ async fn locate(request: Request) -> Result<Response> {
 
 async fn jobs(request: Request) -> Result<Response> {
     let table = only_table_name(&request)?;
-    Response::json(&json!({ "jobs": request.reader_of(&table).await?.partitions().jobs(&table).await? }))
+    let partitions = request.reader_of(&table).await?.partitions();
+    let jobs = partitions.jobs(&table).await?;
+    Response::json(&json!({ "jobs": jobs, "index_conversions": partitions.index_conversions(&table)? }))
 }
 
 async fn cancel_job(request: Request) -> Result<Response> {

@@ -322,6 +322,8 @@ pub fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::ListMemtables { limit: 100 }),
         Request::of(calls::ListSstables { limit: 10_000 }),
         Request::of(calls::GetLoad { filter: Default::default() }),
+        Request::of(calls::GetDemand),
+        Request::of(calls::FindPieces { request: Default::default() }),
         Request::of(calls::GetHotKeys { filter: Default::default() }),
         Request::of(calls::ResetOps { filter: Default::default() }),
         Request::of(calls::StoreHint { hint: Default::default() }),

@@ -14,6 +14,22 @@ export interface RunningJob extends Job {
   cancellable: boolean;
 }
 
+/** An index that the cluster makes, or has made, global. */
+export interface IndexConversion {
+  database: string;
+  schema: string;
+  table: string;
+  index: string;
+  state: "converting" | "global";
+  decided_at_ms: number;
+  reason: string;
+}
+
+export interface JobList {
+  jobs: RunningJob[];
+  index_conversions?: IndexConversion[];
+}
+
 export interface Member {
   node: string;
   state: string;
@@ -116,8 +132,8 @@ export async function loadNodes(signal: AbortSignal): Promise<Member[]> {
   return (await request<{ nodes: Member[] }>("GET", "/nodes", { signal })).nodes;
 }
 
-export async function loadJobs(signal: AbortSignal): Promise<RunningJob[]> {
-  return (await request<{ jobs: RunningJob[] }>("GET", "/cluster/jobs", { signal })).jobs;
+export function loadJobs(signal: AbortSignal): Promise<JobList> {
+  return request("GET", "/cluster/jobs", { signal });
 }
 
 export function runAction<T>(name: string, parameters: object = {}): Promise<T> {

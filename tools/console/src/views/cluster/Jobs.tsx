@@ -1,8 +1,8 @@
-import { type RunningJob, loadJobs } from "../../api/cluster";
+import { type IndexConversion, type RunningJob, loadJobs } from "../../api/cluster";
 import { restrictedUser, session } from "../../api/session";
 import { POLL_MS } from "../../app/monitor";
 import { address } from "../../app/router";
-import { bytes, uptime } from "../../lib/format";
+import { bytes, dateTime, uptime } from "../../lib/format";
 import { useResource } from "../../lib/resource";
 import { Button } from "../../ui/Button";
 import { Card } from "../../ui/Layout";
@@ -27,15 +27,15 @@ function AllJobs() {
       Cancel
     </Button>
   );
-  return (
+  const running = (
     <Card
       title="Jobs"
-      note={jobs.data?.length ? `${jobs.data.length} in progress` : undefined}
+      note={jobs.data?.jobs.length ? `${jobs.data.jobs.length} in progress` : undefined}
       actions={<a href={address("events", { tab: "jobs" })}>Finished jobs</a>}
       flush
     >
       <Loaded resource={jobs}>
-        {(rows) =>
+        {({ jobs: rows }) =>
           rows.length === 0 ? (
             <Empty title="No jobs are running">Splits, merges and replica moves appear here.</Empty>
           ) : (
@@ -56,6 +56,33 @@ function AllJobs() {
           )
         }
       </Loaded>
+    </Card>
+  );
+  return (
+    <>
+      {running}
+      <Conversions rows={jobs.data?.index_conversions ?? []} />
+    </>
+  );
+}
+
+function Conversions({ rows }: { rows: IndexConversion[] }) {
+  if (rows.length === 0) return null;
+  return (
+    <Card title="Index conversions" note="From local to global" flush>
+      <div class="limited">
+        <Table
+          label="Index conversions"
+          rows={rows}
+          columns={[
+            { title: "Index", cell: (row) => row.index },
+            { title: "Table", cell: (row) => `${row.database}.${row.schema}.${row.table}` },
+            { title: "State", cell: (row) => row.state },
+            { title: "Decided", cell: (row) => dateTime(row.decided_at_ms) },
+            { title: "Reason", kind: "prose", cell: (row) => row.reason },
+          ]}
+        />
+      </div>
     </Card>
   );
 }
