@@ -1,7 +1,9 @@
 //! Bounds of range partitions, between text and the encoding of keys.
 
+use super::spans::key_columns;
 use crate::{
     base::{
+        ids::IndexId,
         key,
         limits::KEY_BYTES_MAX,
         sqlstate::SqlState,
@@ -9,7 +11,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::Table,
+    catalog::{Index, Table, key_text::key_values},
     error::{Error, Result},
 };
 
@@ -33,8 +35,40 @@ pub fn bound_text(table: &Table, bound: &[u8]) -> String {
         values.push(if value.is_null() { String::new() } else { text::to_text(&value, column.data_type) });
         rest = after;
     }
-    match &values[..] {
-        _ if !rest.is_empty() => text::to_text(&Value::Bytea(bound.into()), DataType::of(TypeKind::Bytea)),
+    if rest.is_empty() { row_text(&values) } else { bytes_text(bound) }
+}
+
+/// Reads a value of an index's first column as a bound of its keyspace.
+pub fn parse_index_bound(table: &Table, index: &Index, written: &str) -> Result<Vec<u8>> {
+    let (Some(part), Some(key)) = (index.columns.first(), key_columns(table, index.id)?.into_iter().next()) else {
+        return Err(Error::internal("an index without columns"));
+    };
+    let name = table.columns.get(usize::from(part.column.0)).map_or("expr", |column| column.name.as_str());
+    let declared = if index.expression.is_some() { key.data_type } else { table.declared_key_type(index, part) };
+    let column = BoundColumn::new(name, declared);
+    let (value, mut bytes) = (column.parse(written, &Style::default())?, Vec::new());
+    // Refuses a value that is too long.
+    column.encode(&value)?;
+    key::encode_value(&value, key.data_type, part.descending, part.nulls_first, &mut bytes);
+    Ok(bytes)
+}
+
+/// Like [`bound_text`] for the keyspace of an index, whose columns the primary key may follow.
+pub fn index_bound_text(table: &Table, index: IndexId, bound: &[u8]) -> String {
+    let Some(values) = key_values(table, index, bound) else { return bytes_text(bound) };
+    let shown = |(value, data_type): (Value, DataType)| match value {
+        Value::Null => "NULL".to_owned(),
+        value => text::to_text(&value, data_type),
+    };
+    row_text(&Vec::from_iter(values.into_iter().map(shown)))
+}
+
+fn bytes_text(bound: &[u8]) -> String {
+    text::to_text(&Value::Bytea(bound.into()), DataType::of(TypeKind::Bytea))
+}
+
+fn row_text(values: &[String]) -> String {
+    match values {
         [] => String::new(),
         [only] => only.clone(),
         several => format!("({})", several.iter().map(|value| row_field(value)).collect::<Vec<_>>().join(",")),

@@ -205,7 +205,7 @@ impl<'a> Layout<'a> {
             return Err(Error::internal("row key without a prefix"));
         };
         let (mut columns, is_distinct) = self.key_columns(index, values)?;
-        let partition = if index.is_global() { key::partition_of(&columns, self.buckets) } else { row_partition };
+        let partition = if index.is_global() { self.global_bucket(index, &columns) } else { row_partition };
         // The primary key is in the value of every unique entry, so that readers treat them alike.
         let mut value = if index.unique { primary_key.to_vec() } else { Vec::new() };
         if !index.include.is_empty() {
@@ -236,7 +236,7 @@ impl<'a> Layout<'a> {
             return Ok(None);
         }
         let (columns, is_distinct) = self.key_columns(index, values)?;
-        let partition = key::partition_of(&columns, self.buckets);
+        let partition = self.global_bucket(index, &columns);
         (!is_distinct).then(|| assemble(self.table, index.id, partition, &columns)).transpose()
     }
 
@@ -247,7 +247,13 @@ impl<'a> Layout<'a> {
             let data_type = self.table.key_type(index, part);
             key::encode_value(&Value::Null, data_type, part.descending, part.nulls_first, &mut columns);
         }
-        assemble(self.table, index.id, key::partition_of(&columns, self.buckets), &columns)
+        assemble(self.table, index.id, self.global_bucket(index, &columns), &columns)
+    }
+
+    /// The bucket of the entries of a global index that have these columns.
+    #[inline]
+    fn global_bucket(&self, index: &Index, columns: &[u8]) -> PartitionId {
+        if index.keyspace.is_some() { PartitionId(0) } else { key::partition_of(columns, self.buckets) }
     }
 
     /// The values of a row in the keys of an index.

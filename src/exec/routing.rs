@@ -5,14 +5,14 @@
 
 use super::{
     expr::Context,
-    plan::{Gather, Node, Pruning, Targets, table_of},
+    plan::{Gather, Node, Pruning, Scan, Targets, table_of},
     point::encode_key,
     spans::{key_columns, spans},
 };
 use crate::{
     base::{
         fiber::{self, Fiber},
-        ids::{IndexId, TabletId},
+        ids::TabletId,
         position::Intervals,
     },
     catalog::Keyspace,
@@ -33,7 +33,7 @@ const PRUNING_SLICES_MAX: usize = 4;
 #[derive(Clone, Debug)]
 pub struct Target {
     pub tablet: TabletId,
-    /// The positions that it reads: all that the tablet owns, except in a primary-key scan of a range table.
+    /// The positions that it reads: all that the tablet owns, except in a scan of keys that are partitioned by range.
     pub positions: Intervals,
 }
 
@@ -52,7 +52,7 @@ pub fn targets(gather: &Gather, keyspace: &Keyspace, context: &Context) -> Resul
     };
     let may_narrow = keyspace.partitioner().is_ordered()
         && selected.len() <= LISTED_PARTITIONS_MAX
-        && is_primary_key_scan(&gather.input);
+        && only_scan(&gather.input).is_some_and(|scan| keyspace.partitioner().orders_keys(&scan.table, scan.index));
     let target = |tablet| {
         let own = selected.pids().filter(|&pid| keyspace.partitions()[pid].tablet == tablet);
         Target { tablet, positions: if may_narrow { positions_of(keyspace, own) } else { keyspace.owned_by(tablet) } }
@@ -60,7 +60,7 @@ pub fn targets(gather: &Gather, keyspace: &Keyspace, context: &Context) -> Resul
     Ok(selected.tablets(keyspace).into_iter().map(target).collect())
 }
 
-/// The targets of an ordered scan of a range table, in the order in which they are read. Each is made when it is asked for.
+/// The targets of an ordered scan of a range table or of an index with its own keyspace, in the order in which they are read. Each is made when it is asked for.
 pub struct OrderedTargets {
     keyspace: Arc<Keyspace>,
     remaining: Selection,
@@ -130,7 +130,7 @@ impl Selection {
         let mut runs = Vec::new();
         for span in spans(&pruning.bounds, &columns, context)?.unwrap_or_default() {
             fiber::charge(50);
-            runs.push(if partitioner.is_ordered() && pruning.index == IndexId::PRIMARY {
+            runs.push(if partitioner.orders_keys(&pruning.table, pruning.index) {
                 partitions_of_keys(keyspace, span.range(&[]))
             } else {
                 let pid = keyspace.pid_at(&partitioner.position(&span.equal));
@@ -172,7 +172,7 @@ impl Selection {
     }
 }
 
-/// The partitions of a range table that overlap a range of primary keys. A partition's bound consists of whole columns of the
+/// The range partitions that overlap a range of keys. A partition's bound consists of whole columns of the
 /// partition key, so a key compares with it as its position does.
 fn partitions_of_keys(keyspace: &Keyspace, (low, high): super::spans::Range) -> Range<usize> {
     let first = match &low {
@@ -191,13 +191,13 @@ fn positions_of(keyspace: &Keyspace, pids: impl Iterator<Item = usize>) -> Inter
     Intervals::from_sorted(pids.map(|pid| (keyspace.partitions()[pid].start.as_slice(), keyspace.end_of(pid))))
 }
 
-/// Whether a fragment reads one table, by its primary key. The scans of a join share the fragment's positions.
-fn is_primary_key_scan(mut node: &Node) -> bool {
+/// The scan of a fragment that has one. The scans of a join share the fragment's positions.
+fn only_scan(mut node: &Node) -> Option<&Scan> {
     loop {
         match (node, &node.inputs()[..]) {
-            (Node::Scan(scan), _) => return scan.index == IndexId::PRIMARY,
+            (Node::Scan(scan), _) => return Some(scan),
             (_, [input]) => node = input,
-            _ => return false,
+            _ => return None,
         }
     }
 }

@@ -153,7 +153,7 @@ impl Availability {
 }
 
 fn tablets_with_tables(catalog: &Catalog) -> BTreeSet<TabletId> {
-    let keyspaces: BTreeSet<KeyspaceId> = catalog.tables().map(|table| table.keyspace).collect();
+    let keyspaces: BTreeSet<KeyspaceId> = catalog.tables().flat_map(|table| table.keyspaces()).collect();
     let keyspaces = keyspaces.into_iter().filter_map(|id| catalog.keyspace(id));
     keyspaces.flat_map(|keyspace| keyspace.tablets()).map(|(id, _)| id).collect()
 }
@@ -164,7 +164,7 @@ pub(super) fn tables_in(catalog: &Catalog, tablets: &BTreeSet<TabletId>) -> BTre
     }
     let keyspaces = catalog.keyspaces().filter(|keyspace| keyspace.tablets().any(|(id, _)| tablets.contains(&id)));
     let keyspaces: BTreeSet<KeyspaceId> = keyspaces.map(|keyspace| keyspace.id).collect();
-    catalog.tables().filter(|table| keyspaces.contains(&table.keyspace)).map(|table| table.id).collect()
+    catalog.tables().filter(|table| table.keyspaces().any(|id| keyspaces.contains(&id))).map(|table| table.id).collect()
 }
 
 /// The names of the tables that the role may read.

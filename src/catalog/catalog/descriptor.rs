@@ -35,12 +35,16 @@ pub struct Database {
     /// `None` is `C`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locale: Option<Locale>,
+    /// `DEFAULTS scalable`: new tables have `partitioning = 'auto'`. Needs the feature `auto_partitioning`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_scalable: bool,
 }
 
 impl Database {
     /// One in which every role may call every built-in function.
     pub fn new(id: DatabaseId, name: &str) -> Database {
-        Database { id, name: name.into(), secured_functions: BTreeMap::new(), defaults: Defaults::Distdb, locale: None }
+        let (secured_functions, defaults) = (BTreeMap::new(), Defaults::Distdb);
+        Database { id, name: name.into(), secured_functions, defaults, locale: None, is_scalable: false }
     }
 }
 
@@ -115,6 +119,9 @@ pub struct Table {
     /// Present in the hidden table that takes the rows of one whose replication changes. Needs the feature `replication_changes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<Box<ReplicationChange>>,
+    /// It has `partitioning = 'auto'` (`auto.rs`). Needs the feature `auto_partitioning`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_auto: bool,
 }
 
 /// What a table descriptor stores the rows of.
@@ -164,6 +171,7 @@ impl Table {
             recorded: Recorded::default(),
             parameters: Vec::new(),
             replaces: None,
+            is_auto: false,
         }
     }
 
@@ -240,13 +248,17 @@ impl Table {
     }
 
     /// The bytes that place a row or index entry, given the columns of its key: the entry's own columns for a global index, else
-    /// the row's partition key. `None` if the table has no such index.
+    /// the row's partition key. In an index's own keyspace it is the whole key, unless a deferred check has to find equal values
+    /// in one tablet. `None` if the table has no such index.
     #[inline(always)]
     pub fn partition_key_of<'k>(&self, index: IndexId, columns: &'k [u8]) -> Option<&'k [u8]> {
         if index == IndexId::PRIMARY {
             return Some(self.partition_key(columns));
         }
         let index = self.index(index)?;
+        if index.keyspace.is_some() && !index.deferral.is_deferrable() {
+            return Some(columns);
+        }
         let rest = self.behind_index_columns(index, columns).unwrap_or_default();
         Some(if index.is_global() { &columns[..columns.len() - rest.len()] } else { self.partition_key(rest) })
     }
@@ -265,6 +277,36 @@ impl Table {
     #[inline]
     pub fn is_placed_by_own_columns(&self, index: IndexId) -> bool {
         index == IndexId::PRIMARY || self.index(index).is_some_and(Index::is_global)
+    }
+
+    /// The keyspace of an index that has its own.
+    #[inline]
+    pub fn own_keyspace_of(&self, index: IndexId) -> Option<KeyspaceId> {
+        if index == IndexId::PRIMARY { None } else { self.index(index)?.keyspace }
+    }
+
+    /// The keyspace that has the entries of an index, or the rows.
+    #[inline]
+    pub fn keyspace_of(&self, index: IndexId) -> KeyspaceId {
+        self.own_keyspace_of(index).unwrap_or(self.keyspace)
+    }
+
+    /// The keyspace of the rows, and then those of the indexes. An index and the copy that will replace it may name the same.
+    #[inline]
+    pub fn keyspaces(&self) -> impl Iterator<Item = KeyspaceId> + '_ {
+        std::iter::once(self.keyspace).chain(self.indexes.iter().filter_map(|index| index.keyspace))
+    }
+
+    /// Whether any index has its own keyspace.
+    #[inline]
+    pub fn has_index_keyspaces(&self) -> bool {
+        self.indexes.iter().any(|index| index.keyspace.is_some())
+    }
+
+    /// The indexes whose entries are in a keyspace, after [`IndexId::PRIMARY`] if the rows are.
+    pub fn indexes_in(&self, keyspace: KeyspaceId) -> impl Iterator<Item = IndexId> + '_ {
+        let indexes = self.indexes.iter().filter(move |index| index.keyspace.unwrap_or(self.keyspace) == keyspace);
+        (self.keyspace == keyspace).then_some(IndexId::PRIMARY).into_iter().chain(indexes.map(|index| index.id))
     }
 
     /// The bytes after some columns of the primary key; none if they cannot be decoded.

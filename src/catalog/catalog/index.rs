@@ -1,8 +1,8 @@
 //! The descriptor of a secondary index.
 
-use super::{StoredSql, constraint::Deferral};
+use super::{StoredSql, constraint::Deferral, index_keyspace::IndexPlacement};
 use crate::base::{
-    ids::{ColumnId, IndexId},
+    ids::{ColumnId, IndexId, KeyspaceId},
     json_field,
     modes::is_default,
     types::DataType,
@@ -21,6 +21,7 @@ const FIRST_EXPRESSION: u16 = 0x8000;
 ///
 /// The entry of a global index lies at the position of its own columns, so one tablet has all entries with equal values. That of
 /// a local index lies with its row, and is written in the same log record. A GIN index has other entries (`sql/inverted`).
+/// An index with its own keyspace is global too, but equal values may span its partitions (`index_keyspace.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
     pub id: IndexId,
@@ -67,7 +68,7 @@ pub struct Index {
     /// older than this oid do not read the index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed: Option<u32>,
-    /// PostgreSQL's storage parameters, each as `name=value`. Only the catalog shows them.
+    /// `placement`, and PostgreSQL's storage parameters, which only the catalog shows. Each is `name=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parameters: Vec<String>,
     /// The rules under which its stored SQL has computed the entries. Needs the feature `bound_definitions`.
@@ -80,6 +81,12 @@ pub struct Index {
     /// copy, so it is no part of the schema that users see. Needs the feature `corrected_keys`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<u32>,
+    /// The range keyspace of its entries, if they are not in the table's. Needs the feature `index_keyspaces`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<KeyspaceId>,
+    /// Why the cluster makes, or has made, it global. Needs the feature `auto_partitioning`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversion: Option<Box<super::index_conversion::Conversion>>,
 }
 
 /// Raised by a release that changes the result of an immutable expression. `sql/bind/outdated_indexes.rs` says which are affected.
@@ -264,6 +271,8 @@ impl Index {
             zone_rules: None,
             collated: Vec::new(),
             copy_of: None,
+            keyspace: None,
+            conversion: None,
         }
     }
 
@@ -341,7 +350,12 @@ impl Index {
     /// Whether entries are placed by their own columns instead of with their rows.
     #[inline]
     pub fn is_global(&self) -> bool {
-        self.unique || self.hash
+        self.unique || self.hash || self.keyspace.is_some()
+    }
+
+    /// Its option `placement`. Without one, the table's partitioning decides whether it has a keyspace.
+    pub fn declared_placement(&self) -> Option<IndexPlacement> {
+        IndexPlacement::among(&self.parameters)
     }
 
     /// The column and the name of the JSON field that it holds, if it is an index on a field.

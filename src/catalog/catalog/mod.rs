@@ -9,6 +9,7 @@
 
 mod acl;
 mod address;
+pub mod auto;
 pub mod collation;
 pub mod constraint;
 pub mod control_rows;
@@ -24,6 +25,8 @@ mod edges;
 mod footprint;
 mod header;
 pub mod index;
+pub mod index_conversion;
+pub mod index_keyspace;
 pub mod key_text;
 mod keyspace;
 mod map;
@@ -65,7 +68,7 @@ mod view;
 pub use acl::{Acl, Grant, ObjectKind, Privileges};
 pub use address::{Address, Dependency, DependencyKind};
 pub use constraint::{CheckConstraint, Deferral, ForeignKey, ReferentialAction};
-pub use defaults::{Defaults, Locale, Provider};
+pub use defaults::{Defaults, Locale, Preset, Provider};
 pub use delta::{Delta, DeltaLog};
 pub use descriptor::{Column, Database, Engine, Identity, PrimaryKey, Schema, Table, TableKind};
 pub use divergent::{DIVERGENT_OPS, DIVERGENT_OPS_COLUMNS};
@@ -75,6 +78,7 @@ pub use edges::{Edge, Node, Part, PartKind, key_constraint_oid};
 pub use footprint::{Footprint, Resource};
 pub use header::{Header, IdKind, IdSlot};
 pub use index::{Index, IndexColumn, IndexExpression, IndexMethod, IndexState, KeyExpression, KeyOptions};
+pub use index_keyspace::IndexPlacement;
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
 pub use multi::{HiddenColumn, MultiOptions, RowRules};
 pub use own_entries::put_own_entries_first;
@@ -147,6 +151,7 @@ pub struct Catalog {
     objects: objects::Objects,
     /// Whether it has ever had something that only builds with `Feature::ApplicationSql` understand.
     has_application_sql: bool,
+    has_auto_partitioning: bool,
     defaults_row: Option<defaults::DefaultsRow>,
     /// Derived: tables, indexes, views, sequences and composite types by name.
     relations: Map<SchemaId, Map<Arc<str>, Relation>>,
@@ -157,6 +162,8 @@ pub struct Catalog {
     /// Derived: how many tables each keyspace has, and how many keyspaces have rows in each tablet or are moving some there.
     keyspace_tables: Map<KeyspaceId, usize>,
     tablet_keyspaces: Map<TabletId, usize>,
+    /// Derived: the table of each keyspace that belongs to an index.
+    index_keyspaces: Map<KeyspaceId, TableId>,
     /// Derived from the default keyspace.
     temporary_keyspace: Option<Arc<Keyspace>>,
     overlay: temporary::Overlay,
@@ -410,13 +417,13 @@ impl Catalog {
     /// temporary table they are those of its bucket's anchor.
     #[inline]
     pub fn position_of_key<'k>(&self, key: &'k [u8]) -> Option<(&Keyspace, Position<'k>)> {
-        let (storage, _, bucket, _) = key::split(key)?;
+        let (storage, index, bucket, _) = key::split(key)?;
         if storage.is_temporary() {
             let default = self.keyspaces.get(&SQL_KEYSPACE)?;
             return Some((default, temporary_rows::anchor(default, bucket)));
         }
         let table = self.table_of_storage(storage)?;
-        let keyspace = self.keyspaces.get(&table.keyspace)?;
+        let keyspace = self.keyspaces.get(&table.keyspace_of(index))?;
         Some((keyspace, keyspace.partitioner().position_of_key(table, key)?))
     }
 
@@ -506,7 +513,8 @@ impl Catalog {
                 add_name(&mut catalog.relations, table.schema, name, relation);
             }
             catalog.storages.insert(table.storage, table.id);
-            count_up(&mut catalog.keyspace_tables, table.keyspace);
+            table.keyspaces().for_each(|keyspace| count_up(&mut catalog.keyspace_tables, keyspace));
+            table.keyspaces().skip(1).for_each(|keyspace| catalog.index_keyspaces.insert(keyspace, table.id));
             catalog.tables.insert(table.id, Arc::new(table));
         });
     }
@@ -541,22 +549,20 @@ impl Catalog {
         self.has_application_sql = true;
     }
 
-    /// Removes a table with its indexes and statistics, and its keyspace unless that is built in or has other tables.
+    /// Removes a table with its indexes and statistics, and its keyspaces unless they are built in or have other tables.
     pub fn remove_table(&mut self, id: TableId) {
         replacement::discard(self, id);
         if let Some(companion) = self.table(id).and_then(|table| table.salting()).map(|salting| salting.companion) {
             self.forget_table(companion);
             self.security.remove(&companion.0);
         }
-        let keyspace = self.table(id).map(|table| table.keyspace).filter(|keyspace| keyspace.0 >= FIRST_USER_OID);
+        let keyspaces = Vec::from_iter(self.table(id).into_iter().flat_map(|table| table.keyspaces()));
         self.relinked(id.0, |catalog| {
             catalog.forget_table(id);
             catalog.forget_entry(id.0);
         });
         self.objects.comments.remove(&id.0);
-        if let Some(unused) = keyspace.filter(|keyspace| self.keyspace_tables.get(keyspace).is_none()) {
-            self.remove_keyspace(unused);
-        }
+        rebase::remove_if_unused(self, keyspaces);
         self.statistics.remove(&id);
         self.security.remove(&id.0);
     }
@@ -579,7 +585,12 @@ impl Catalog {
         if self.storages.get(&table.storage) == Some(&id) {
             self.storages.remove(&table.storage);
         }
-        count_down(&mut self.keyspace_tables, table.keyspace);
+        for keyspace in table.keyspaces() {
+            count_down(&mut self.keyspace_tables, keyspace);
+            if self.index_keyspaces.get(&keyspace) == Some(&id) {
+                self.index_keyspaces.remove(&keyspace);
+            }
+        }
     }
 }
 

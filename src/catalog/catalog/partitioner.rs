@@ -51,6 +51,12 @@ impl Partitioner {
         matches!(self, Partitioner::Range)
     }
 
+    /// Whether the keys of an index of this keyspace have the order of their positions, so that a partition is one range of keys.
+    #[inline]
+    pub fn orders_keys(&self, table: &Table, index: IndexId) -> bool {
+        self.is_ordered() && (index == IndexId::PRIMARY || table.own_keyspace_of(index).is_some())
+    }
+
     /// The position of an encoded partition key.
     #[inline]
     pub fn position<'k>(&self, partition_key: &'k [u8]) -> Position<'k> {
@@ -109,7 +115,7 @@ impl Partitioner {
     pub fn key_ranges(&self, table: &Table, index: IndexId, positions: &Intervals) -> Vec<Range<Vec<u8>>> {
         let prefix = |bucket| key::prefix(table.storage, index, PartitionId(bucket));
         let end = |bucket| key::prefix_end(&prefix(bucket)).unwrap_or_else(|| vec![u8::MAX; key::PREFIX_BYTES + 1]);
-        if self.is_ordered() && index == IndexId::PRIMARY {
+        if self.orders_keys(table, index) {
             let at = |position: &[u8]| [&prefix(0), position].concat();
             return positions.iter().map(|(start, stop)| at(start)..stop.map_or_else(|| end(0), at)).collect();
         }
@@ -119,7 +125,7 @@ impl Partitioner {
     /// Whether the key ranges of these positions are free of entries at other positions.
     pub fn has_exact_ranges(&self, index: IndexId, positions: &Intervals) -> bool {
         match self.is_ordered() {
-            // Not in a global index: an entry's position can be a proper prefix of a bound that its key is beyond.
+            // Not in a global index of a range table: an entry's position can be a proper prefix of a bound that its key is beyond.
             true => index == IndexId::PRIMARY,
             false => positions.bounds().iter().all(|bound| hash_to_number(bound) as u64 == 0),
         }

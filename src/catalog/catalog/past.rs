@@ -2,7 +2,12 @@
 
 use super::{Catalog, Keyspace, Table};
 use crate::{
-    base::{ids::TabletId, sqlstate::SqlState, system_time, time::Timestamp},
+    base::{
+        ids::{KeyspaceId, TabletId},
+        sqlstate::SqlState,
+        system_time,
+        time::Timestamp,
+    },
     error::{Error, Result},
 };
 use std::sync::Arc;
@@ -57,7 +62,8 @@ pub struct PastCatalog {
 pub struct PastTable {
     pub time: PastTime,
     pub table: Arc<Table>,
-    pub keyspace: Arc<Keyspace>,
+    /// That of its rows, and those of its indexes.
+    pub keyspaces: Vec<Arc<Keyspace>>,
 }
 
 impl PastCatalog {
@@ -67,9 +73,13 @@ impl PastCatalog {
         self.catalog.tables_to_back_up().any(|table| later.table_of_storage(table.storage).is_some())
     }
 
-    /// The keyspace of a table, if the snapshot shows its rows as they were.
-    pub fn keyspace_of(&self, table: &Table) -> Result<&Arc<Keyspace>> {
-        let keyspace = self.catalog.keyspace(table.keyspace);
+    /// The keyspaces of a table, if the snapshot shows its rows and index entries as they were.
+    pub fn keyspaces_of(&self, table: &Table) -> Result<Vec<Arc<Keyspace>>> {
+        table.keyspaces().map(|id| self.sealed_keyspace(table, id).cloned()).collect()
+    }
+
+    fn sealed_keyspace(&self, table: &Table, id: KeyspaceId) -> Result<&Arc<Keyspace>> {
+        let keyspace = self.catalog.keyspace(id);
         let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
         if keyspace.replication.mode != super::ReplicationMode::Raft {
             let (name, mode) = (&table.name, keyspace.replication.mode.name());

@@ -4,7 +4,7 @@ use super::{
     Catalog, FIRST_USER_OID, Role, apply, differences,
     footprint::{PerDatabase, attributes, changed_databases},
 };
-use crate::error::Result;
+use crate::{base::ids::KeyspaceId, error::Result};
 
 /// `newer` with the change from `base` to `own`. The caller has checked that their footprints do not conflict.
 pub fn rebase(base: &Catalog, own: &Catalog, newer: &Catalog) -> Result<Catalog> {
@@ -52,10 +52,18 @@ fn merged_entries<T: PerDatabase>([base, own, newer]: [&[T]; 3]) -> Vec<T> {
 }
 
 /// Before a commit: removes the keyspaces that have lost their last table since `base`. When two transactions drop the last two,
-/// neither statement sees that.
+/// neither statement sees that. The keyspace of an index that was dropped or placed anew goes here too.
 pub fn remove_unused_keyspaces(base: &Catalog, catalog: &mut Catalog) {
     let dropped = base.tables.changes(&catalog.tables).filter_map(|(_, old, new)| old.filter(|_| new.is_none()));
-    for keyspace in Vec::from_iter(dropped.map(|table| table.keyspace)) {
+    let mut candidates = Vec::from_iter(dropped.map(|table| table.keyspace));
+    let changed = base.tables.changes(&catalog.tables).filter_map(|(_, old, _)| old);
+    candidates.extend(changed.flat_map(|table| table.keyspaces().skip(1)));
+    candidates.extend(catalog.keyspaces_since(base).iter().filter(|new| new.is_auto()).map(|new| new.id));
+    remove_if_unused(catalog, candidates);
+}
+
+pub(super) fn remove_if_unused(catalog: &mut Catalog, keyspaces: Vec<KeyspaceId>) {
+    for keyspace in keyspaces {
         if keyspace.0 >= FIRST_USER_OID && catalog.keyspace_tables.get(&keyspace).is_none() {
             catalog.remove_keyspace(keyspace);
         }

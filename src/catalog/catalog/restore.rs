@@ -35,6 +35,26 @@ fn no_keyspace(table: &Table) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("table \"{}\" has no keyspace", table.name))
 }
 
+/// Adds keyspaces under new ids, and gives these by the backup's. Tablets may still have ownership rows of a dropped keyspace with
+/// the backup's id.
+fn add_keyspaces(catalog: &mut Catalog, placed: Vec<Keyspace>) -> BTreeMap<KeyspaceId, KeyspaceId> {
+    let mut new_ids = BTreeMap::new();
+    for mut keyspace in placed {
+        let id = KeyspaceId(catalog.next_oid());
+        new_ids.insert(std::mem::replace(&mut keyspace.id, id), id);
+        catalog.put_keyspace(keyspace);
+    }
+    new_ids
+}
+
+/// `None` if the backup lacks the keyspace of an index.
+fn renumber_index_keyspaces(table: &mut Table, new_ids: &BTreeMap<KeyspaceId, KeyspaceId>) -> Option<()> {
+    for keyspace in table.indexes.iter_mut().filter_map(|index| index.keyspace.as_mut()) {
+        *keyspace = *new_ids.get(keyspace)?;
+    }
+    Some(())
+}
+
 impl Table {
     /// When the restore of a staged table began, if [`Catalog::note_restore_time`] has recorded that.
     pub fn restore_began(&self) -> Option<Timestamp> {
@@ -100,7 +120,7 @@ impl Catalog {
 
     /// The backup's keyspaces that have to be placed anew. The built-in ones are sized for the cluster, so the target's stay.
     pub fn keyspaces_to_restore(&self) -> impl Iterator<Item = &Arc<Keyspace>> {
-        let used: BTreeSet<KeyspaceId> = self.tables_to_back_up().map(|it| it.keyspace).collect();
+        let used: BTreeSet<KeyspaceId> = self.tables_to_back_up().flat_map(|it| it.keyspaces()).collect();
         self.keyspaces().filter(move |keyspace| keyspace.id.0 >= FIRST_USER_OID && used.contains(&keyspace.id))
     }
 
@@ -109,13 +129,7 @@ impl Catalog {
     pub fn stage_restore(&mut self, backup: &Catalog, placed: Vec<Keyspace>) -> Result<StorageId> {
         self.discard_restore(None);
         self.header.include_kind(&backup.header, super::IdKind::Oid);
-        // Tablets may still have ownership rows of a dropped keyspace with the backup's id.
-        let mut new_ids = BTreeMap::new();
-        for mut keyspace in placed {
-            let id = KeyspaceId(self.next_oid());
-            new_ids.insert(std::mem::replace(&mut keyspace.id, id), id);
-            self.put_keyspace(keyspace);
-        }
+        let new_ids = add_keyspaces(self, placed);
         let restore = self.storages_end();
         for table in backup.tables_to_back_up() {
             let is_built_in = |id: &KeyspaceId| id.0 < FIRST_USER_OID && *id != SYSTEM_KEYSPACE;
@@ -124,6 +138,7 @@ impl Catalog {
             let (id, storage) = (TableId(self.next_oid()), self.next_storage());
             let mut staged = Table { id, schema: NO_SCHEMA, keyspace, storage, ..Table::clone(table) };
             staged.name = staged_name(restore, table.id);
+            renumber_index_keyspaces(&mut staged, &new_ids).ok_or_else(|| no_keyspace(table))?;
             staged.multi.iter_mut().for_each(|options| options.salting = None);
             self.put_table(staged);
         }
@@ -131,17 +146,17 @@ impl Catalog {
     }
 
     /// Stages one table of a backup beside the cluster's own, in place of an earlier attempt at it, and returns the restore's name.
-    /// `placed` is its keyspace with this cluster's tablets, unless that is built in.
-    pub fn stage_table(&mut self, table: &Table, placed: Option<Keyspace>) -> Result<StorageId> {
+    /// `placed` are its keyspaces with this cluster's tablets, apart from a built-in one.
+    pub fn stage_table(&mut self, table: &Table, placed: Vec<Keyspace>) -> Result<StorageId> {
         let is_earlier = |id: &TableId| self.table(*id).is_some_and(|it| it.name == staged_name(it.storage, table.id));
         for earlier in Vec::from_iter(self.staged_tables(None).filter(is_earlier)) {
             self.remove_table(earlier);
         }
         let mut staged = Table { id: TableId(self.next_oid()), schema: NO_SCHEMA, ..table.clone() };
-        if let Some(mut keyspace) = placed {
-            keyspace.id = KeyspaceId(self.next_oid());
-            staged.keyspace = keyspace.id;
-            self.put_keyspace(keyspace);
+        let new_ids = add_keyspaces(self, placed);
+        renumber_index_keyspaces(&mut staged, &new_ids).ok_or_else(|| no_keyspace(table))?;
+        if let Some(keyspace) = new_ids.get(&table.keyspace) {
+            staged.keyspace = *keyspace;
         } else if ![SQL_KEYSPACE, KEY_VALUE_KEYSPACE].contains(&table.keyspace) {
             return Err(no_keyspace(table));
         }

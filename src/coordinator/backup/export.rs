@@ -186,7 +186,7 @@ impl Export {
             let mut merge = match self.merge.take() {
                 Some(merge) => merge,
                 None => {
-                    let (table, keyspace) = placed_table(&self.catalog, part.table)
+                    let (table, keyspace) = placed_table(&self.catalog, part.table, part.index)
                         .ok_or_else(|| Error::internal("a table of a backup has no keyspace"))?;
                     Merge::new(table.clone(), part.index, keyspace.clone())
                 }
@@ -334,9 +334,11 @@ async fn read_catalog(kv: &Kv, snapshot: Timestamp) -> Result<(Catalog, Vec<u8>)
 fn tables_without_history(kv: &Kv, past: &PastCatalog, options: &ExportOptions) -> Result<BTreeSet<TableId>> {
     let (topology, mut found) = (kv.router().topology(), BTreeSet::new());
     for table in past.catalog.tables_to_back_up() {
-        let checked = past.keyspace_of(table).and_then(|keyspace| {
-            history::check_kept(&topology, past.time, table, keyspace)?;
-            history::check_reachable(kv, table, keyspace)
+        let checked = past.keyspaces_of(table).and_then(|keyspaces| {
+            keyspaces.iter().try_for_each(|keyspace| {
+                history::check_kept(&topology, past.time, table, keyspace)?;
+                history::check_reachable(kv, table, keyspace)
+            })
         });
         match checked {
             Ok(()) => {}
@@ -379,14 +381,14 @@ fn parts_of(catalog: &Catalog) -> Vec<Part> {
     parts
 }
 
-fn placed_table(catalog: &Catalog, id: TableId) -> Option<(&Arc<Table>, &Arc<Keyspace>)> {
+fn placed_table(catalog: &Catalog, id: TableId, index: IndexId) -> Option<(&Arc<Table>, &Arc<Keyspace>)> {
     let table = catalog.table(id)?;
-    Some((table, catalog.keyspace(table.keyspace)?))
+    Some((table, catalog.keyspace(table.keyspace_of(index))?))
 }
 
 /// The keyspace of a multi-leader table in a later catalog. After a schema change its records would not fit the backup's catalog.
 fn unchanged_keyspace<'c>(catalog: &'c Catalog, table: &Table) -> Result<&'c Arc<Keyspace>> {
-    let found = placed_table(catalog, table.id).filter(|(now, _)| now.version == table.version);
+    let found = placed_table(catalog, table.id, IndexId::PRIMARY).filter(|(now, _)| now.version == table.version);
     found.map(|(_, keyspace)| keyspace).ok_or_else(|| {
         snapshot_lost(format!("The multi-leader table \"{}\" was altered, truncated or dropped.", table.name))
     })

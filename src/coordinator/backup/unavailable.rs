@@ -19,7 +19,7 @@ const PROBE_MAX: Duration = Duration::from_secs(15);
 /// The tablets with rows of the tables to back up, except for those in `skipped`.
 pub(super) fn tablets_to_read(catalog: &Catalog, skipped: &BTreeSet<TableId>) -> BTreeSet<TabletId> {
     let tables = catalog.tables_to_back_up().filter(|table| !skipped.contains(&table.id));
-    let keyspaces = BTreeSet::from_iter(tables.map(|table| table.keyspace));
+    let keyspaces = BTreeSet::from_iter(tables.flat_map(|table| table.keyspaces()));
     let keyspaces = keyspaces.into_iter().filter_map(|id| catalog.keyspace(id));
     keyspaces.flat_map(|keyspace| keyspace.tablets()).map(|(tablet, _)| tablet).collect()
 }
@@ -45,8 +45,8 @@ pub(super) async fn tables(router: &Router, catalog: &Catalog, skipped: &BTreeSe
         })
     };
     let is_unavailable = |table: &Table| {
-        let mut tablets = catalog.keyspace(table.keyspace).into_iter().flat_map(|keyspace| keyspace.tablets());
-        tablets.any(|(tablet, _)| down.contains(&tablet) || topology.is_lost(tablet) || lacks_quorum(table, tablet))
+        let mut tablets = crate::catalog::index_keyspace::tablets_of(catalog, table);
+        tablets.any(|tablet| down.contains(&tablet) || topology.is_lost(tablet) || lacks_quorum(table, tablet))
     };
     catalog.tables_to_back_up().filter(|table| is_unavailable(table)).map(|table| table.id).collect()
 }

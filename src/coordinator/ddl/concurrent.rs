@@ -1,4 +1,4 @@
-//! CREATE INDEX CONCURRENTLY and REINDEX CONCURRENTLY.
+//! CREATE INDEX CONCURRENTLY, REINDEX CONCURRENTLY, and the online change of an index's placement.
 //!
 //! The statement runs as several transactions, and locks the table only in the first and the last:
 //!
@@ -7,7 +7,8 @@
 //! 2. The entries of the older rows are added in short transactions (`backfill.rs`).
 //! 3. The index becomes valid. It gets a new `completed` oid, so transactions with an older snapshot do not read it.
 //!
-//! Both locks yield: while they wait for a long transaction, new writers go on.
+//! Both locks yield: while they wait for a long transaction, new writers go on. A rebuild also waits for the READ COMMITTED
+//! sessions that use the table (`paused_lock.rs`).
 //!
 //! After a failure the index stays in the catalog as invalid, as in PostgreSQL.
 //!
@@ -15,15 +16,20 @@
 
 use super::{
     backfill::{backfill, is_transient},
-    edit::{change_table, current_table, free_name, has_other_writers, is_name_taken, next_oid, replace_table},
+    edit::{
+        change_parameters, change_table, current_table, free_name, has_other_writers, is_name_taken, next_oid,
+        replace_table,
+    },
     index::{declare_index, next_number, place_of, repoint_foreign_keys, stored_method},
+    index_placement::{Alteration, KeyspaceChange},
     lock::{lock_in, lock_yielding},
+    paused_lock::lock_paused,
     require_application_sql,
 };
 use crate::{
     base::{features::Feature, ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
-    catalog::{Index, IndexMethod, IndexState, Table, TableKind},
-    coordinator::execution::Execution,
+    catalog::{Index, IndexMethod, IndexPlacement, IndexState, Table, TableKind},
+    coordinator::{execution::Execution, jobs::pause::Pause},
     error::{Error, Result},
     sql::bind::outdated_indexes::REBUILDER,
 };
@@ -98,18 +104,41 @@ pub async fn create(execution: &mut Execution<'_>, id: TableId, index: Index) ->
     build(execution, id, index, None).await
 }
 
+/// Whether the cluster itself runs the statement (`index_rebuilds`).
+pub fn is_automatic(execution: &Execution<'_>) -> bool {
+    execution.connection.settings.get("application_name").is_some_and(|name| name == REBUILDER)
+        && execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys)
+}
+
+/// The index that gets the entries of a copy.
+#[derive(Clone, Copy)]
+struct Original<'a> {
+    oid: u32,
+    /// What it declared when the copy was made.
+    placement: Option<IndexPlacement>,
+    alteration: Alteration<'a>,
+}
+
 /// Builds a copy of an index, which then takes the place of the original.
-pub async fn rebuild(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
-    lock(execution, id, Step::Declare).await?;
+pub async fn rebuild(execution: &mut Execution<'_>, id: TableId, oid: u32, alteration: Alteration<'_>) -> Result<()> {
+    let pause = lock_paused(execution, id, Step::Declare).await?;
     let table = current_table(execution, id)?;
     let old = &table.indexes[place_of(&table, oid)?];
-    let is_automatic = execution.connection.settings.get("application_name").is_some_and(|name| name == REBUILDER)
-        && execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys);
+    let is_automatic = is_automatic(execution);
+    if is_automatic && alteration.keyspace != KeyspaceChange::Keep && old.declared_placement().is_some() {
+        // The user has chosen while the table was not locked.
+        return Ok(());
+    }
     let name = free_name(&old.name, "", if is_automatic { REBUILDER } else { "ccnew" }, |name| {
         is_name_taken(execution, &table, name)
     });
-    let copy = Index { name, constraint: false, copy_of: is_automatic.then_some(oid), ..old.clone() };
-    build(execution, id, copy, Some(oid)).await
+    let copy = Index {
+        name,
+        constraint: false,
+        copy_of: is_automatic.then_some(oid),
+        ..alteration.applied(execution, &table, old)?
+    };
+    build(execution, id, copy, Some((Original { oid, placement: old.declared_placement(), alteration }, pause))).await
 }
 
 /// Gives a GIN index that was recorded without entries its entries, or carries on with that. If it is interrupted, the index stays
@@ -135,12 +164,19 @@ pub async fn fill_in_place(execution: &mut Execution<'_>, id: TableId, oid: u32)
     conclude(execution, id, oid, Outcome::Filled(state)).await.and(filled)
 }
 
-async fn build(execution: &mut Execution<'_>, id: TableId, index: Index, replaces: Option<u32>) -> Result<()> {
+async fn build(
+    execution: &mut Execution<'_>,
+    id: TableId,
+    index: Index,
+    rebuilt: Option<(Original<'_>, Pause)>,
+) -> Result<()> {
     let (before, name) = (execution.connection.catalog(), index.name.clone());
     let oid = declare_index(execution, id, Index { state: IndexState::Building, ..index })?;
     require_application_sql(execution, &before)?;
     super::temporary::check_no_permanent_users(execution)?;
     execution.connection.commit().await?;
+    // This ends the pause.
+    let replaces = rebuilt.map(|(original, _)| original);
     let error = match backfill(execution, id, oid).await {
         Ok(()) => match conclude(execution, id, oid, Outcome::Valid { replaces }).await {
             Ok(()) => return Ok(()),
@@ -163,10 +199,10 @@ async fn build(execution: &mut Execution<'_>, id: TableId, index: Index, replace
 }
 
 #[derive(Clone, Copy)]
-enum Outcome {
-    /// With the oid of the index whose entries it has rebuilt.
+enum Outcome<'a> {
+    /// With the index whose entries it has rebuilt.
     Valid {
-        replaces: Option<u32>,
+        replaces: Option<Original<'a>>,
     },
     Invalid,
     /// The state after [`IndexState::Filling`].
@@ -174,7 +210,7 @@ enum Outcome {
 }
 
 /// The last transaction.
-async fn conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome) -> Result<()> {
+async fn conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome<'_>) -> Result<()> {
     let mut tries = 1;
     loop {
         // It has only read.
@@ -188,9 +224,12 @@ async fn conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome:
     }
 }
 
-async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome) -> Result<()> {
+async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome<'_>) -> Result<()> {
     let step = if matches!(outcome, Outcome::Valid { replaces: Some(_) }) { Step::Swap } else { Step::Declare };
-    lock(execution, id, step).await?;
+    let _pause = match step == Step::Swap || is_automatic(execution) {
+        true => Some(lock_paused(execution, id, step).await?),
+        false => lock(execution, id, step).await.map(|()| None)?,
+    };
     let table = current_table(execution, id)?;
     let (place, completed) = (place_of(&table, oid)?, Some(next_oid(execution, &table)?));
     match outcome {
@@ -206,10 +245,21 @@ async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, o
             })?;
         }
         Outcome::Valid { replaces } => {
-            let (kept, number) = (place_of(&table, replaces.unwrap_or(oid))?, table.indexes[place].id);
+            let (kept, number) = (place_of(&table, replaces.map_or(oid, |it| it.oid))?, table.indexes[place].id);
+            let (original, keyspace) = (&table.indexes[kept], table.indexes[place].keyspace);
+            if replaces.is_some_and(|it| it.placement != original.declared_placement())
+                || original.deferral != table.indexes[place].deferral
+            {
+                let message = format!("index \"{}\" was altered while its copy was being built", original.name);
+                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint(format!("Drop the index \"{}\".", table.indexes[place].name)));
+            }
+            let Alteration { set, reset, .. } = replaces.map(|it| it.alteration).unwrap_or_default();
             change_table(execution, id, |table| {
                 let index = &mut table.indexes[kept];
                 (index.id, index.state, index.completed) = (number, IndexState::Valid, completed);
+                index.keyspace = keyspace;
+                change_parameters(&mut index.parameters, set, reset);
                 table.indexes.retain(|index| replaces.is_none() || index.oid != oid);
             })?;
             repoint_foreign_keys(execution, id, table.indexes[kept].id, number).await?;

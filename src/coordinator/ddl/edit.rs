@@ -49,6 +49,7 @@ pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<
         record_zone_rules(execution, &mut table);
     }
     record_collated_keys(execution, &mut table);
+    super::index_placement::place_new_entries(execution, &mut table)?;
     table.version += 1;
     let id: TableId = table.id;
     execution.connection.catalog_mut()?.put_table(table);
@@ -129,6 +130,8 @@ pub fn check_writers_cope(catalog: &Catalog, table: &Table) -> Result<()> {
         "a trigger"
     } else if table.indexes.iter().any(|index| !index.is_plain() || index.has_extended_entries()) {
         "this kind of index"
+    } else if table.has_index_keyspaces() {
+        "an index with its own partitions"
     } else if table.needs_pipeline() {
         "a generated column, domain, foreign key or deferrable constraint"
     } else {

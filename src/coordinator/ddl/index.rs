@@ -1,13 +1,13 @@
-//! CREATE INDEX, ALTER INDEX and REINDEX.
+//! CREATE INDEX and REINDEX.
 
 use super::{
     alter::Rows,
     concurrent,
     edit::{
-        annotate_table, change_parameters, change_table, current_table, free_index_name, is_name_taken, next_oid,
-        relation_exists, replace_table, skipping,
+        change_table, current_table, free_index_name, is_name_taken, next_oid, relation_exists, replace_table, skipping,
     },
     fill::fill_indexes,
+    index_placement::Alteration,
 };
 use crate::{
     base::{
@@ -153,8 +153,19 @@ async fn fill_index(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Res
 
 /// Makes the entries of an index anew, under another number. Each tree lets the old ones go by itself (`tablet/gc.rs`).
 pub async fn rebuild_index(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
+    rebuild_changed(execution, id, oid, Alteration::default()).await
+}
+
+/// The same with other parameters or another placement.
+pub async fn rebuild_changed(
+    execution: &mut Execution<'_>,
+    id: TableId,
+    oid: u32,
+    alteration: Alteration<'_>,
+) -> Result<()> {
     let mut table = Table::clone(&*current_table(execution, id)?);
     let (place, number) = (place_of(&table, oid)?, next_number(&mut table)?);
+    table.indexes[place] = alteration.applied(execution, &table, &table.indexes[place])?;
     let completed = next_oid(execution, &table)?;
     let index = &mut table.indexes[place];
     let old = std::mem::replace(&mut index.id, number);
@@ -287,7 +298,7 @@ pub async fn reindex(execution: &mut Execution<'_>, reindex: &Reindex) -> Result
             } else if reindex.concurrently && concurrent::is_possible(execution, &table, index) {
                 match index.awaits_entries() {
                     true => boxed(concurrent::fill_in_place(execution, id, index.oid)).await?,
-                    false => boxed(concurrent::rebuild(execution, id, index.oid)).await?,
+                    false => boxed(concurrent::rebuild(execution, id, index.oid, Alteration::default())).await?,
                 }
             } else {
                 concurrent::lock(execution, id, concurrent::Step::Rebuild).await?;
@@ -296,22 +307,4 @@ pub async fn reindex(execution: &mut Execution<'_>, reindex: &Reindex) -> Result
         }
     }
     Ok(())
-}
-
-/// ALTER INDEX … SET and RESET. A primary key is the table itself, and keeps no parameters.
-pub fn alter_index(
-    execution: &mut Execution<'_>,
-    table: Option<TableId>,
-    name: &str,
-    (set, reset): (&[String], &[String]),
-) -> Result<()> {
-    let Some(id) = table else {
-        skipping(execution, SqlState::SUCCESSFUL_COMPLETION, format!("relation \"{name}\" does not exist, skipping"));
-        return Ok(());
-    };
-    let change = |table: &mut Table| {
-        let named = table.indexes.iter_mut().filter(|index| index.name == name);
-        named.for_each(|index| change_parameters(&mut index.parameters, set, reset));
-    };
-    annotate_table(execution, id, change)
 }

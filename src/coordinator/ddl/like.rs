@@ -155,8 +155,12 @@ async fn copy_index(execution: &mut Execution<'_>, id: TableId, index: &Index, c
         hash: index.hash && !table.is_multi(),
         state: IndexState::Valid,
         completed: None,
+        keyspace: None,
         ..index.clone()
     };
+    if super::index_placement::obstacle(&execution.connection.catalog(), &table).is_some() {
+        copy.parameters.retain(|parameter| !parameter.starts_with(crate::catalog::index_keyspace::PLACEMENT));
+    }
     let name_of = |column: ColumnId| match IndexColumn::ascending(column).expression() {
         None => table.columns[usize::from(column.0)].name.clone(),
         Some(place) => crate::sql::bind::new_values::key_name(index.expressions[place].sql.text()),

@@ -6,7 +6,7 @@
 use super::one_row::commits_alone;
 use crate::{
     base::{boxed::boxed, features::Feature, ids::TabletId, write::Write},
-    catalog::Table,
+    catalog::{Table, index_keyspace::only_tablet},
     coordinator::execution::{
         Execution,
         admission::clock::reads_latest,
@@ -51,7 +51,8 @@ pub async fn run_by_key(
     let Some((tablet, key, arguments)) = program.bind(context, keyspace) else { return Ok(Applied::GaveUp) };
     let step = RowStep { change: ChangeRef::Shared(program.change.clone()), key, arguments };
     let mut run = Run { statement, program, context, tablet, step };
-    let mut may_commit = commits_alone(execution) && (!program.change.may_spread || keyspace.only_tablet().is_some());
+    let mut may_commit =
+        commits_alone(execution) && (!program.change.may_spread || only_tablet(catalog, keyspace, table).is_some());
     let applied = loop {
         let attempt = match may_commit {
             true => run.commit(execution).await,

@@ -220,6 +220,7 @@ async fn start_copy_in(
     let style = context.style();
     let is_whole = defaults.is_empty() && !table.is_multi() && !needs_writer;
     let direct = is_whole.then(|| Direct::new(table, keyspace, columns, options, style.clone())).flatten();
+    let direct = direct.and_then(|direct| direct.with_index_keyspaces(&catalog));
     let mut loader = loader_for(execution.connection, table);
     loader.ignores_snapshot = ignores_snapshot(execution.connection);
     Ok(CopyStream::In(Box::new(CopyIn {

@@ -100,10 +100,6 @@ async fn run_fragments(
     execution.connection.begin_statement();
 
     let core = execution.connection.core.clone();
-    if writes_to_other_tablets(table, &kind()) {
-        // A fragment routes those writes by its own catalog, which may be newer, so any tablet of the pool may be reached.
-        execution.transaction().add_contacted(core.shard.kv().tablets_for_change(Some(table.id), &catalog));
-    }
     let (time_left, watched) = (execution.connection.time_left(), execution.state.watch.is_some());
     let transaction = execution.transaction();
     let (id, statement, may_move) = (transaction.id(), transaction.statement(), transaction.has_read_nothing());
@@ -143,13 +139,19 @@ async fn run_fragments(
         starting
             .push(Box::pin(async move { at.fragments().start(tablet, request).await.map(|stream| (tablet, stream)) }));
     }
+    // A fragment routes its writes for other tablets by its own catalog, which may be newer, so any tablet of the pool may be reached.
+    let possible = writes_to_other_tablets(table, &kind()).then(|| {
+        execution.transaction().add_possible_contacts(core.shard.kv().tablets_for_change(Some(table.id), &catalog))
+    });
     let streams = execution
         .connection
         .cancel
         .race(try_join_all(starting))
         .await
         .map_err(|error| execution.connection.named(error))?;
-    end_rows(execution, streams, table, input, context).await.map(Some)
+    let changed = end_rows(execution, streams, table, input, context).await?;
+    possible.iter().for_each(|possible| execution.transaction().remove_unreached(possible));
+    Ok(Some(changed))
 }
 
 /// Whether a fragment may itself send rows with a new key, or entries of global indexes, to other tablets.

@@ -10,7 +10,7 @@ use crate::{
     base::{
         batch::Batch, boxed::boxed, features::Feature, ids::TabletId, sqlstate::SqlState, value::Value, write::Write,
     },
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Table, index_keyspace},
     coordinator::execution::{
         Execution,
         nested::{deeper, held_rows::before_effect},
@@ -123,13 +123,13 @@ pub fn writes_of(
 ) -> Result<(Option<TabletId>, Vec<Write>)> {
     let layout = layout(catalog, table)?;
     let keyspace = catalog.keyspace(table.keyspace).filter(|_| !table.id.is_temporary());
-    let only = keyspace.and_then(|keyspace| keyspace.only_tablet());
+    let only = keyspace.and_then(|keyspace| index_keyspace::only_tablet(catalog, keyspace, table));
     let row_id = match only {
         Some(_) => execution.connection.core.row_id(table),
         None => row_id_nearby(execution, table, &layout, catalog)?,
     };
     let writes = layout.insert(row, row_id)?;
-    let mut tablets = writes.iter().map(|write| keyspace?.tablet_of_key(table, &write.key));
+    let mut tablets = writes.iter().map(|write| index_keyspace::tablet_of_key(catalog, keyspace?, table, &write.key));
     let tablet = only.or_else(|| tablets.next()?.filter(|first| tablets.all(|other| other == Some(*first))));
     Ok((tablet, writes))
 }

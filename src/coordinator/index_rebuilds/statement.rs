@@ -5,6 +5,7 @@ use crate::{
     catalog::{Catalog, Index, Table, key_text::name_path},
     coordinator::{
         Session,
+        jobs::pause::Pause,
         state::{
             access::identity::Principal,
             connection::{Connection, Startup},
@@ -30,10 +31,30 @@ pub fn names_of(catalog: &Catalog, table: &Table, index: &Index) -> Option<(Stri
 
 /// Runs `command INDEX` under the settings of the index's last build, concurrently if possible.
 pub async fn execute(core: &Rc<Core>, command: &str, table: &Table, index: &Index) -> Result<()> {
-    let Some((database, name)) = names_of(&core.shard.catalog(), table, index) else { return Ok(()) };
     // Older builds would not keep `Index::copy_of`. An index without entries is filled without a copy.
     let is_concurrent = index.awaits_entries() || core.shard.router().is_enabled(Feature::CorrectedKeys);
-    let statement = format!("{command} INDEX {}{name}", if is_concurrent { "CONCURRENTLY " } else { "" });
+    run(core, (&format!("{command} INDEX{}", if is_concurrent { " CONCURRENTLY" } else { "" }), ""), table, index).await
+}
+
+/// Drops the hidden copy that a rebuild has left. The session is not READ COMMITTED, so the pause does not stop it.
+pub async fn drop_copy(core: &Rc<Core>, table: &Table, index: &Index) -> Result<()> {
+    let _pause = Pause::of_table(core, table.id).await?;
+    // The wait may have been long, and a former leader must leave the copy to its successor.
+    if !super::is_leader(&core.shard) {
+        return Err(crate::txn::stale_snapshot());
+    }
+    execute(core, "DROP", table, index).await
+}
+
+/// Gives an index its own keyspace while writers go on, unless it declares a placement. A failure may leave a hidden copy.
+pub async fn make_global(core: &Rc<Core>, table: &Table, index: &Index) -> Result<()> {
+    run(core, ("ALTER INDEX", " SET (placement = 'global')"), table, index).await
+}
+
+/// Runs the statement that has these words around the name of an index.
+async fn run(core: &Rc<Core>, (before, after): (&str, &str), table: &Table, index: &Index) -> Result<()> {
+    let Some((database, name)) = names_of(&core.shard.catalog(), table, index) else { return Ok(()) };
+    let statement = format!("{before} {name}{after}");
     // The database's own defaults must not stop a rebuild.
     let settings = [
         ("application_name", REBUILDER),

@@ -18,7 +18,7 @@ pub fn has_lost_partitions(topology: &Topology, keyspace: &Keyspace) -> bool {
 
 /// The same for a table.
 pub fn has_lost_rows(topology: &Topology, catalog: &Catalog, table: &Table) -> bool {
-    catalog.keyspace(table.keyspace).is_some_and(|keyspace| has_lost_partitions(topology, keyspace))
+    table.keyspaces().filter_map(|id| catalog.keyspace(id)).any(|keyspace| has_lost_partitions(topology, keyspace))
 }
 
 fn unused(topology: &Topology, catalog: &Catalog) -> Vec<TabletId> {

@@ -51,7 +51,7 @@ impl Meters {
 
 async fn estimate(core: &Core, (id, source, target): Move) -> Option<u64> {
     let (catalog, transactions) = (core.shard.catalog(), led_here(core, source)?);
-    let tables: Vec<&Table> = catalog.tables().filter(|table| table.keyspace == id).map(|table| &**table).collect();
+    let tables: Vec<&Table> = crate::catalog::index_keyspace::tables_in(&catalog, id).map(|table| &**table).collect();
     let keyspace = catalog.keyspace(id)?;
     let samples = transactions.sample_positions(keyspace, &tables, &keyspace.moving(source, target), SAMPLES).await;
     Some(samples.ok()?.iter().map(|sample| sample.bytes).sum())

@@ -2,17 +2,17 @@
 //!
 //! An action commits its intent, to the catalog or the topology, and returns. Background jobs then move the rows or replicas.
 
-use super::{Partitions, TableName, name::keyspace_of};
+use super::{Partitions, TableName, name::Partitioned};
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        ids::{IndexId, KeyspaceId, NodeId, TabletId},
+        ids::{KeyspaceId, NodeId, TabletId},
         key,
         limits::PARTITIONS_PER_KEYSPACE_MAX,
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{Catalog, Keyspace, Table},
+    catalog::{Catalog, Keyspace, Table, index_keyspace::leading_index},
     cluster::{
         self, Change, Job, Topology,
         proto::{MedianRequest, Proto},
@@ -26,6 +26,7 @@ use crate::{
     env::TaskClass,
     error::{Effect, Error, Result},
     rpc::calls,
+    sql::bounds::parse_index_bound,
     txn::{PositionSample, Span, Wanted, median},
 };
 use std::{collections::BTreeSet, time::Duration};
@@ -134,15 +135,18 @@ impl Partitions {
     }
 
     async fn split(&self, name: &TableName, pid: usize, key: Option<String>) -> Result<(String, Pending)> {
-        let (catalog, table) = self.resolve(name).await?;
-        let keyspace = with_partition(&catalog, &table, pid)?;
+        let (_, found) = self.resolve_partitioned(name).await?;
+        let (keyspace, table) = (with_partition(&found, pid)?, &*found.table);
         let (start, end) = (&keyspace.partitions()[pid].start, keyspace.end_of(pid));
         let bound = match key {
             Some(_) if !keyspace.partitioner().is_ordered() => {
                 return Err(invalid("split_key applies to range tables only", "Leave it out to split in the middle."));
             }
-            Some(key) => name.bound(&table, &key)?,
-            None => self.middle(keyspace, &table, pid).await?.ok_or_else(|| {
+            Some(key) => match table.index(found.index) {
+                Some(index) => parse_index_bound(table, index, &key)?,
+                None => name.bound(table, &key)?,
+            },
+            None => self.middle(keyspace, table, pid).await?.ok_or_else(|| {
                 invalid(format!("partition {pid} has too few keys to find their middle"), "Give a split_key.")
             })?,
         };
@@ -162,7 +166,7 @@ impl Partitions {
             Ok(keyspace.split_at(bound, keyspace.split_target(pid, &placement::pool_tablets(&topology, keyspace, pid))))
         })
         .await?;
-        Ok((format!("split partition {pid} of table {}", table.name), Pending::Rows(keyspace.id)))
+        Ok((format!("split partition {pid} of {}", found.label()), Pending::Rows(keyspace.id)))
     }
 
     /// The middle of a hash interval, or the median of a range's rows.
@@ -173,7 +177,8 @@ impl Partitions {
         }
         // Samples are as coarse as blocks, so a partition that fits into one page is read instead.
         let span = Span { keyspace: keyspace.id, positions: keyspace.positions(|other, _| other == pid) };
-        let until = key::prefix_end(&key::prefix(table.storage, IndexId::PRIMARY, Default::default()));
+        let index = leading_index(table, keyspace.id);
+        let until = key::prefix_end(&key::prefix(table.storage, index, Default::default()));
         let wanted = Wanted { span, since: Timestamp::MIN, from: Vec::new(), until };
         let page = router.call(partition.tablet, calls::ReadPage { wanted }).await?;
         let positions = page.writes.iter().filter_map(|row| keyspace.partitioner().position_of_key(table, &row.key));
@@ -186,15 +191,16 @@ impl Partitions {
             table: table.id.0,
             start: partition.start.clone().into(),
             end: end.map(|end| end.to_vec().into()),
+            index: index.0.into(),
         };
         let sampled = router.call(partition.tablet, calls::FindMedian { request: Proto(request) }).await?;
         Ok(sampled.0.position.map(|position| position.to_vec()).or(of_page))
     }
 
     async fn merge(&self, name: &TableName, pids: [usize; 2]) -> Result<(String, Pending)> {
-        let (catalog, table) = self.resolve(name).await?;
+        let (_, found) = self.resolve_partitioned(name).await?;
         let (lower, upper) = (pids[0].min(pids[1]), pids[0].max(pids[1]));
-        let keyspace = with_partition(&catalog, &table, upper)?;
+        let keyspace = with_partition(&found, upper)?;
         if lower + 1 != upper {
             let message = format!("partitions {lower} and {upper} are not adjacent");
             return Err(invalid(message, "Give two consecutive numbers; system.partitions shows them."));
@@ -205,13 +211,12 @@ impl Partitions {
             _ => Err(concurrent_change()),
         })
         .await?;
-        Ok((format!("merge partitions {lower} and {upper} of table {}", table.name), Pending::Rows(keyspace.id)))
+        Ok((format!("merge partitions {lower} and {upper} of {}", found.label()), Pending::Rows(keyspace.id)))
     }
 
     async fn transfer(&self, name: &TableName, pid: usize, nodes: [&str; 2]) -> Result<(String, Pending)> {
-        let (catalog, table) = self.resolve(name).await?;
-        let (tablet, control) =
-            (with_partition(&catalog, &table, pid)?.partitions()[pid].tablet, self.0.shard.control());
+        let (_, found) = self.resolve_partitioned(name).await?;
+        let (tablet, control) = (with_partition(&found, pid)?.partitions()[pid].tablet, self.0.shard.control());
         let topology = control.topology();
         let (from, to) = (member(&topology, nodes[0])?, member(&topology, nodes[1])?);
         let has_replica = |node| topology.places(tablet).any(|place| place.seat.node == node);
@@ -224,7 +229,7 @@ impl Partitions {
         }
         let changed = control.change_topology(Change::Transfer { tablet, from, to }).await?;
         self.await_topology(&changed).await?;
-        Ok((format!("transfer partition {pid} of table {} to {}", table.name, nodes[1]), Pending::Replicas(tablet)))
+        Ok((format!("transfer partition {pid} of {} to {}", found.label(), nodes[1]), Pending::Replicas(tablet)))
     }
 
     async fn balance(&self, topology: &Topology, only: Option<KeyspaceId>) -> Result<()> {
@@ -285,14 +290,14 @@ async fn first<T>(mut results: crate::env::queue::Receiver<Result<T>>) -> Result
         .unwrap_or_else(|| Err(Error::internal("the action failed inside the server").with_effect(Effect::Unknown)))
 }
 
-/// The keyspace of a table, if it has such a partition (42704).
-fn with_partition<'a>(catalog: &'a Catalog, table: &Table, pid: usize) -> Result<&'a Keyspace> {
-    let keyspace = keyspace_of(catalog, table)?;
+/// The keyspace of a table or index, if it has such a partition (42704).
+fn with_partition(found: &Partitioned, pid: usize) -> Result<&Keyspace> {
+    let (keyspace, (kind, name)) = (&*found.keyspace, found.kind_and_name());
     let count = keyspace.partitions().len();
     if pid < count {
         return Ok(keyspace);
     }
-    let message = format!("table \"{}\" has no partition {pid}", table.name);
+    let message = format!("{kind} \"{name}\" has no partition {pid}");
     Err(Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint(format!("Its partitions are 0 to {}.", count - 1)))
 }
 

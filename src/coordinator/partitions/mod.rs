@@ -16,6 +16,7 @@ pub use repair::{Convergence, Fingerprints};
 use super::state::{
     shared::Core,
     status::{
+        index_conversions::{self, ConversionStatus},
         job_list::{self, JobStatus},
         report::{ClusterReport, PartitionInfo},
     },
@@ -36,14 +37,14 @@ use std::{rc::Rc, sync::Arc};
 pub struct Partitions(pub(super) Rc<Core>);
 
 impl Partitions {
-    /// The catalog's version, which grows with every change of a partition map, and the partitions of a table.
+    /// The catalog's version, which grows with every change of a partition map, and the partitions of a table or index.
     pub fn list<'a>(&'a self, name: &'a TableName) -> Boxed<'a, Result<(u64, Vec<PartitionInfo>)>> {
         boxed(async move {
-            let (catalog, table) = self.resolve(name).await?;
+            let (catalog, found) = self.resolve_partitioned(name).await?;
             let report = ClusterReport::collect(&self.0).await;
             // A transfer changes only the topology.
             let version = catalog.version() + self.0.shard.control().topology().version;
-            Ok((version, report.partitions(name::keyspace_of(&catalog, &table)?, &table).collect()))
+            Ok((version, report.partitions(&found.keyspace, &found.table).collect()))
         })
     }
 
@@ -60,6 +61,13 @@ impl Partitions {
     /// The moves of replicas and rows that are in progress; of rows only those of the named table, if one is named.
     pub fn jobs<'a>(&'a self, name: &'a TableName) -> Boxed<'a, Result<Vec<JobStatus>>> {
         boxed(async move { Ok(job_list::statuses(&self.0, self.named_keyspace(name).await?).await) })
+    }
+
+    /// The indexes that the cluster makes or has made global; only those of the named table, if one is named.
+    pub fn index_conversions(&self, name: &TableName) -> Result<Vec<ConversionStatus>> {
+        let catalog = self.0.shard.catalog();
+        let only = (*name != TableName::Unspecified).then(|| name.resolve_partitioned(&catalog)).transpose()?;
+        Ok(index_conversions::list(&catalog, |table| only.as_ref().is_none_or(|only| only.table.id == table.id)))
     }
 
     /// Cancels the job with this id. Fails with 42704 if it is not running, and with 55000 if it must go on.
@@ -91,11 +99,17 @@ impl Partitions {
         name.resolve(&catalog).map(|table| (catalog, table))
     }
 
+    async fn resolve_partitioned(&self, name: &TableName) -> Result<(Arc<Catalog>, name::Partitioned)> {
+        self.0.shard.control().try_refresh_catalog().await;
+        let catalog = self.0.shard.catalog();
+        name.resolve_partitioned(&catalog).map(|found| (catalog, found))
+    }
+
     async fn named_keyspace(&self, name: &TableName) -> Result<Option<KeyspaceId>> {
         if *name == TableName::Unspecified {
             self.0.shard.control().try_refresh_catalog().await;
             return Ok(None);
         }
-        Ok(Some(self.resolve(name).await?.1.keyspace))
+        Ok(Some(self.resolve_partitioned(name).await?.1.keyspace.id))
     }
 }

@@ -1,8 +1,8 @@
 //! How an API request names a table and one of its keys.
 
 use crate::{
-    base::{key, sqlstate::SqlState, text, types::TypeKind, value::Value},
-    catalog::{Catalog, Keyspace, Table},
+    base::{ids::IndexId, key, sqlstate::SqlState, text, types::TypeKind, value::Value},
+    catalog::{Catalog, Keyspace, Relation, Table},
     error::{Error, Result},
     sql::bounds::parse_bound,
 };
@@ -19,6 +19,26 @@ pub enum TableName {
     Namespace(String),
     /// `table` or `schema.table`, spelled as in the catalog.
     Table { database: Option<String>, name: String },
+}
+
+/// The rows of a table, or the entries of an index with its own keyspace.
+pub(super) struct Partitioned {
+    pub table: Arc<Table>,
+    pub index: IndexId,
+    pub keyspace: Arc<Keyspace>,
+}
+
+impl Partitioned {
+    /// `table` or `index`, and its name.
+    pub fn kind_and_name(&self) -> (&'static str, &str) {
+        self.table.index(self.index).map_or(("table", self.table.name.as_str()), |it| ("index", it.name.as_str()))
+    }
+
+    /// The same as one text.
+    pub fn label(&self) -> String {
+        let (kind, name) = self.kind_and_name();
+        format!("{kind} {name}")
+    }
 }
 
 impl TableName {
@@ -49,6 +69,32 @@ impl TableName {
                 "`SELECT * FROM system.tables` lists the tables. For another database than distdb, give `database`.",
             )
         })
+    }
+
+    /// The table, and the keyspace that the name stands for: the table's, or that of an index which has its own.
+    pub(super) fn resolve_partitioned(&self, catalog: &Catalog) -> Result<Partitioned> {
+        let (table, index) = match self.resolve(catalog) {
+            Ok(table) => (table, IndexId::PRIMARY),
+            Err(error) => self.find_index(catalog).ok_or(error)?,
+        };
+        if let Some(index) = table.index(index).filter(|index| index.keyspace.is_none()) {
+            let message = format!("index \"{}\" has no partitions of its own", index.name);
+            return Err(Error::new(SqlState::UNDEFINED_TABLE, message)
+                .with_hint("Name its table, or run ALTER INDEX … SET (placement = 'global')."));
+        }
+        let keyspace = catalog.keyspace(table.keyspace_of(index)).cloned();
+        let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
+        Ok(Partitioned { table, index, keyspace })
+    }
+
+    fn find_index(&self, catalog: &Catalog) -> Option<(Arc<Table>, IndexId)> {
+        let TableName::Table { database, name } = self else { return None };
+        let database = catalog.database(database.as_deref().unwrap_or(DEFAULT_DATABASE))?.id;
+        let find = |schema: &str, name: &str| match catalog.resolve_relation(database, &[], Some(schema), name)? {
+            Relation::Index(table, index) => catalog.table(table).cloned().zip(index),
+            _ => None,
+        };
+        name.split_once('.').and_then(|(schema, name)| find(schema, name)).or_else(|| find("public", name))
     }
 
     /// Encodes a value of the table's first partition column.

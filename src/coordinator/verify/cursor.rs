@@ -51,7 +51,9 @@ pub(super) struct Unit {
 /// The rows of a table, or the entries of one of its indexes, at some positions.
 pub(super) struct Part {
     pub table: Arc<Table>,
+    /// That of the index, and that of the table's rows.
     pub keyspace: Arc<Keyspace>,
+    pub row_keyspace: Arc<Keyspace>,
     pub index: IndexId,
     pub positions: Intervals,
 }
@@ -75,6 +77,7 @@ impl Part {
     pub fn is_current(&self, catalog: &Catalog) -> bool {
         catalog.table(self.table.id).is_some_and(|table| table.version == self.table.version)
             && catalog.keyspace(self.keyspace.id) == Some(&self.keyspace)
+            && catalog.keyspace(self.row_keyspace.id) == Some(&self.row_keyspace)
     }
 }
 
@@ -119,11 +122,11 @@ impl Cursor {
                 notes.extend(skipped(catalog, table));
             }
             let index = parts_of(table).filter(|index| *index >= self.index).min();
-            if let Some((index, keyspace)) = index.zip(catalog.keyspace(table.keyspace)) {
+            if let Some(index) = index {
                 if index != self.index {
                     self.begin_index(index);
                 }
-                if let Some(unit) = self.locate_in(table, keyspace) {
+                if let Some(unit) = self.locate_in(catalog, table) {
                     return Some(unit);
                 }
                 if let Some(next) = index.0.checked_add(1) {
@@ -139,7 +142,9 @@ impl Cursor {
         (self.index, self.done, self.current) = (index, Intervals::default(), Intervals::default());
     }
 
-    fn locate_in(&mut self, table: &Arc<Table>, keyspace: &Arc<Keyspace>) -> Option<Unit> {
+    fn locate_in(&mut self, catalog: &Catalog, table: &Arc<Table>) -> Option<Unit> {
+        let keyspace = catalog.keyspace(table.keyspace_of(self.index))?;
+        let row_keyspace = catalog.keyspace(table.keyspace)?.clone();
         if self.current.is_empty() {
             let mut left = keyspace.tablets().map(|(_, owned)| owned.without(&self.done));
             (self.current, self.next) = (left.find(|left| !left.is_empty())?, Vec::new());
@@ -150,7 +155,7 @@ impl Cursor {
         let ranges = keyspace.partitioner().key_ranges(table, self.index, &self.current);
         let keys = ranges.first()?.start.clone()..ranges.last()?.end.clone();
         let (table, keyspace, positions) = (table.clone(), keyspace.clone(), self.current.clone());
-        Some(self.unit(tablet, keys, Some(Part { table, keyspace, index: self.index, positions })))
+        Some(self.unit(tablet, keys, Some(Part { table, keyspace, row_keyspace, index: self.index, positions })))
     }
 
     fn unit(&self, tablet: TabletId, keys: Range<Vec<u8>>, part: Option<Part>) -> Unit {
@@ -173,8 +178,8 @@ impl Cursor {
     pub fn progress(&self, catalog: &Catalog, tables: &[Arc<Table>]) -> (u64, u64) {
         let (mut done, mut total) = (0, 0);
         for table in tables {
-            let Some(keyspace) = catalog.keyspace(table.keyspace) else { continue };
             for index in parts_of(table) {
+                let Some(keyspace) = catalog.keyspace(table.keyspace_of(index)) else { continue };
                 total += keyspace.tablets().len();
                 done += match (table.id, index).cmp(&(self.table, self.index)) {
                     std::cmp::Ordering::Less => keyspace.tablets().len(),

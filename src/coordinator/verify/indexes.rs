@@ -47,7 +47,8 @@ impl Entries {
 
     /// For each row its entries in order, or the reason why it can have none. Only a GIN index has several.
     async fn of(&self, checker: &mut Checker<'_>, rows: &[Row<'_>]) -> Result<Vec<Result<Vec<KeyValue>>>> {
-        let (layout, mut entries) = (Layout::new(&self.table, &checker.part.keyspace), Vec::with_capacity(rows.len()));
+        let (layout, mut entries) =
+            (Layout::new(&self.table, &checker.part.row_keyspace), Vec::with_capacity(rows.len()));
         let inputs = Vec::from_iter(self.table.columns.iter().map(|column| column.data_type).enumerate());
         for rows in rows.chunks(ROWS_AT_ONCE) {
             for (row, computed) in rows.iter().zip(checker.evaluate(&self.expressions, &inputs, rows).await?) {
@@ -82,7 +83,7 @@ fn row_key(checker: &Checker<'_>, index: &Index, (entry, value): (&[u8], &[u8]))
     } else {
         table.behind_index_columns(index, entry.get(key::PREFIX_BYTES..)?)?
     };
-    Layout::new(table, &checker.part.keyspace).primary_key_from(columns).ok()
+    Layout::new(table, &checker.part.row_keyspace).primary_key_from(columns).ok()
 }
 
 /// Finds the rows that lack their entry, or share it with another row.

@@ -198,6 +198,12 @@ pub struct Scan {
 }
 
 impl Scan {
+    /// The keyspace of the rows or index entries that it goes through.
+    #[inline]
+    pub fn keyspace(&self) -> crate::base::ids::KeyspaceId {
+        self.table.keyspace_of(self.index)
+    }
+
     /// Reads columns of all rows of a table.
     pub fn whole(table: Arc<catalog::Table>, columns: Vec<usize>, with_key: bool) -> Scan {
         Scan {
@@ -442,8 +448,13 @@ impl Node {
 
 /// The table that a fragment reads: that of its first scan.
 pub fn table_of(node: &Node) -> Option<&Arc<catalog::Table>> {
+    first_scan(node).map(|scan| &scan.table)
+}
+
+/// The scan whose keyspace decides where a fragment runs.
+pub fn first_scan(node: &Node) -> Option<&Scan> {
     match node {
-        Node::Scan(scan) => Some(&scan.table),
-        _ => fiber::recurse(|| node.inputs().into_iter().find_map(table_of)),
+        Node::Scan(scan) => Some(scan),
+        _ => fiber::recurse(|| node.inputs().into_iter().find_map(first_scan)),
     }
 }

@@ -155,7 +155,14 @@ impl Plan {
             let storage = table.storage.0.to_be_bytes();
             let is_whole = |replicas: &[Source]| replicas.iter().any(|source| !source.has_gap_in(&storage));
             let partial = self.sources.chunk_by(|one, next| one.tablet == next.tablet).filter(|it| !is_whole(it));
-            let partial = list(partial.map(|it| it[0].tablet).filter(|it| !keyspace.owned_by(*it).is_empty()));
+            let damaged = Vec::from_iter(partial.map(|it| it[0].tablet));
+            for index in &table.indexes {
+                let Some(own) = index.keyspace.and_then(|id| self.catalog.keyspace(id)) else { continue };
+                if !self.claims.unclaimed(own).is_empty() || own.tablets().any(|(id, _)| damaged.contains(&id)) {
+                    self.notes.add("lost", format!("index {} of table {name} lacks entries; run REINDEX", index.name));
+                }
+            }
+            let partial = list(damaged.into_iter().filter(|it| !keyspace.owned_by(*it).is_empty()));
             if !partial.is_empty() {
                 let effect = "some rows may be missing or out of date, and deleted ones may be back";
                 self.notes.add("lost", format!("table {name} has damaged blocks in partition {partial}; {effect}"));

@@ -6,9 +6,9 @@
 
 use super::{
     FragmentStream,
+    keyspaces::keyspace_of,
     moves::{MapSearch, parts_within},
     owner::TabletContext,
-    source::keyspace_of,
 };
 use crate::{
     base::{batch::Batch, boxed::boxed},
@@ -18,7 +18,7 @@ use crate::{
     sql::{
         execute::Measurements,
         expr::Context,
-        plan::{Gather, Targets, table_of},
+        plan::{Gather, Targets, first_scan},
         routing::{self, Target},
     },
     txn::{ReadView, is_moved},
@@ -53,8 +53,8 @@ impl Brought {
         if gather.merge.is_some() || matches!(gather.targets, Targets::InOrder { .. }) {
             return Err(Error::internal("rows that cannot be brought to a core"));
         }
-        let table = table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
-        let keyspace = keyspace_of(&tablet, table, &context)?;
+        let scan = first_scan(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
+        let keyspace = keyspace_of(&tablet, &scan.table, scan.index, &context)?;
         let mut targets = routing::targets(gather, &keyspace, &context)?;
         // Each begins with itself, so that not all of them ask the same one.
         let own = targets.partition_point(|target| target.tablet < tablet.id);
@@ -84,11 +84,11 @@ impl Brought {
 
     /// Replaces a target with the tablets that had its rows at the snapshot, or returns its `refusal`.
     async fn reroute(&mut self, refused: Target, refusal: Error) -> Result<()> {
-        let Some(table) = table_of(&self.gather.input) else { return Err(refusal) };
+        let Some(scan) = first_scan(&self.gather.input) else { return Err(refusal) };
         let differs = |map: &Keyspace| !map.owned_by(refused.tablet).covers(&refused.positions);
         let map = self
             .search
-            .next(self.tablet.fragments.router(), (table.keyspace, self.view.snapshot), differs)
+            .next(self.tablet.fragments.router(), (scan.keyspace(), self.view.snapshot), differs)
             .await
             .ok_or(refusal)?;
         self.targets.extend(parts_within(routing::targets(&self.gather, &map, &self.context)?, &refused));

@@ -1,10 +1,10 @@
 //! UPDATE and DELETE where the rows are.
 //!
 //! Each batch of rows becomes writes. Those for keys of this core go into the transaction's buffer; the few for other
-//! cores (entries of unique indexes, rows that get another primary key) are returned with the summary, or sent there from
+//! cores (entries of global indexes, rows that get another primary key) are returned with the summary, or sent there from
 //! here when they are many. The scan does not see any of them: they belong to the statement that reads.
 
-use super::owner::TabletContext;
+use super::{keyspaces::TableKeyspaces, owner::TabletContext};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -17,7 +17,6 @@ use crate::{
         value::Value,
         write::Write,
     },
-    catalog::Keyspace,
     error::{Error, Result},
     rpc::{Modify, ModifyKind, Summary, calls},
     sql::{
@@ -49,7 +48,7 @@ pub struct Modifier {
     tablet: TabletContext,
     modify: Modify,
     writer: Writer,
-    keyspace: Arc<Keyspace>,
+    keyspaces: TableKeyspaces,
     context: Arc<Context>,
     view: ReadView,
     /// Stored position of each column that the scan puts out, before the key.
@@ -76,14 +75,14 @@ impl Modifier {
         if !scan.with_key {
             return Err(Error::internal("a change of rows whose keys are not read"));
         }
-        let keyspace = super::source::keyspace_of(&tablet, &modify.table, &context)?;
+        let keyspaces = TableKeyspaces::new(&tablet, &modify.table, &context)?;
         let (positions, summary) = (scan.columns.clone(), Summary::default());
         let writer = writer.using(&modify.tables);
         Ok(Modifier {
             tablet,
             modify,
             writer,
-            keyspace,
+            keyspaces,
             context,
             view,
             positions,
@@ -199,7 +198,7 @@ impl Modifier {
     async fn write(&mut self, writes: Vec<Write>) -> Result<()> {
         let mut local = Vec::with_capacity(writes.len());
         for write in writes {
-            let owner = self.keyspace.tablet_of_key(&self.modify.table, &write.key);
+            let owner = self.keyspaces.tablet_of_key(&self.modify.table, &write.key);
             if owner == Some(self.tablet.id) {
                 local.push(write);
             } else {
@@ -219,7 +218,7 @@ impl Modifier {
     /// The writes for a batch of rows, and what RETURNING makes of their new values (of the old ones of deleted rows).
     fn writes(&self, batch: &Batch) -> Result<(Vec<Write>, Option<Batch>)> {
         let table = self.modify.table.clone();
-        let layout = Layout::new(&table, &self.keyspace);
+        let layout = Layout::new(&table, &self.keyspaces.rows);
         let assigned: Vec<(usize, Column)> = match &self.modify.kind {
             ModifyKind::Delete => Vec::new(),
             ModifyKind::Update { assignments } => {
@@ -271,7 +270,7 @@ impl Modifier {
     async fn send_remote(&mut self) -> Result<()> {
         let mut by_tablet: BTreeMap<TabletId, Vec<Write>> = BTreeMap::new();
         for write in std::mem::take(&mut self.summary.remote) {
-            let owner = self.keyspace.tablet_of_key(&self.modify.table, &write.key);
+            let owner = self.keyspaces.tablet_of_key(&self.modify.table, &write.key);
             let owner = owner.ok_or_else(|| Error::internal("a write for a key without a tablet"))?;
             by_tablet.entry(owner).or_default().push(write);
         }

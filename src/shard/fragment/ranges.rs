@@ -122,10 +122,11 @@ pub fn is_one_value(bound: &plan::Bound) -> bool {
     }
 }
 
-/// How many leading columns of an index decide on an entry's position; `None` for a local index.
+/// How many leading columns of an index decide on an entry's position; `None` if the primary key has a part in it.
 fn placing_columns(table: &Table, index: IndexId, columns: &[KeyColumn]) -> Option<usize> {
     match (index, table.partition_columns) {
         (IndexId::PRIMARY, Some(count)) => Some(count.into()),
+        _ if table.own_keyspace_of(index).is_some() => None,
         _ => table.is_placed_by_own_columns(index).then_some(columns.len()),
     }
 }

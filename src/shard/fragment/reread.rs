@@ -52,13 +52,13 @@ impl TabletContext {
                         // Rows that were brought from other cores are not compared.
                         let execute::Source::Scan(scan) = source else { return Ok(false) };
                         // No other transaction writes to it.
-                        if scan.table.storage.is_temporary() {
+                        if scan.table.storage.is_temporary() || has_uncommitted_keyspace(&catalog, scan) {
                             continue;
                         }
                         if is_outdated(&catalog, scan) {
                             return Ok(false);
                         }
-                        let Some(positions) = self.owned_throughout(scan.table.keyspace, [before, after]).await? else {
+                        let Some(positions) = self.owned_throughout(scan.keyspace(), [before, after]).await? else {
                             return Ok(false);
                         };
                         let open = |view| Source::new(self.clone(), scan.clone(), &positions, context, view);
@@ -135,6 +135,12 @@ impl TabletContext {
         }
         Ok(true)
     }
+}
+
+/// Whether a scan reads an index that its transaction has built in a new keyspace. That transaction has locked the table.
+pub(super) fn has_uncommitted_keyspace(catalog: &Catalog, scan: &Scan) -> bool {
+    scan.table.own_keyspace_of(scan.index).is_some_and(|id| catalog.keyspace(id).is_none())
+        && !is_outdated(catalog, scan)
 }
 
 /// Whether a scan no longer shows what has become of its rows: writers have stopped maintaining its index or its storage, or the

@@ -2,6 +2,7 @@
 
 use crate::{
     base::{hash::HashMap, value::Value, write::Write},
+    catalog::index_keyspace::tablet_of_key,
     error::Result,
     rpc::{
         Handling, Response,
@@ -108,7 +109,7 @@ impl Run {
                 return (applied, Vec::new());
             }
             let is_remote = |write: &mut Write| {
-                write.key != self.key && keyspace.tablet_of_key(table, &write.key) != Some(self.tablet.id)
+                write.key != self.key && tablet_of_key(catalog, keyspace, table, &write.key) != Some(self.tablet.id)
             };
             (applied, writes.extract_if(.., is_remote).collect())
         })

@@ -8,6 +8,7 @@ use super::{
     entries::RowKeys,
     gauge::{Gauge, LATE_ROWS_MIN},
     inverted::InvertedScan,
+    keyspaces::keyspace_of,
     late::Late,
     long_entries::LongEntries,
     moves::read_keys,
@@ -27,12 +28,11 @@ use crate::{
         merge,
         position::Intervals,
         row,
-        sqlstate::SqlState,
         time::Timestamp,
         types::DataType,
         value::Value,
     },
-    catalog::{Keyspace, Table},
+    catalog::Keyspace,
     error::{Error, Result},
     sql::{
         expr::{Context, constant},
@@ -68,7 +68,9 @@ pub struct Source {
     tablet: TabletContext,
     parts: Vec<Part>,
     plan: plan::Scan,
+    /// That of the scanned index, and that of the rows if it is another.
     keyspace: Arc<Keyspace>,
+    row_keyspace: Option<Arc<Keyspace>>,
     view: ReadView,
     context: Arc<Context>,
     has_ranges: bool,
@@ -119,7 +121,9 @@ impl Source {
     /// The same for one or more tablets of this core. A multi-leader table is read on one.
     pub(super) fn over(parts: Vec<Part>, plan: plan::Scan, context: &Arc<Context>, view: ReadView) -> Result<Source> {
         let tablet = parts.first().ok_or_else(|| Error::internal("a scan of no tablet"))?.tablet.clone();
-        let keyspace = keyspace_of(&tablet, &plan.table, context)?;
+        let keyspace = keyspace_of(&tablet, &plan.table, plan.index, context)?;
+        let of_rows = || keyspace_of(&tablet, &plan.table, IndexId::PRIMARY, context);
+        let row_keyspace = (keyspace.id != plan.table.keyspace).then(of_rows).transpose()?;
         let wanted = wanted(&plan)?;
         let reader = || super::records::reader(tablet.fragments.router(), &plan.table, plan.columns.clone());
         let records = plan.table.is_multi().then(reader).transpose()?;
@@ -130,6 +134,7 @@ impl Source {
             inverted: None,
             tablet,
             keyspace,
+            row_keyspace,
             view,
             parts,
             context: context.clone(),
@@ -286,6 +291,9 @@ impl Source {
         self.is_filtered = late.as_ref().is_some_and(|late| late.is_filtered);
         self.late = late;
         let rows_read = gauge.read.max(batch.rows);
+        if self.rows_read == 0 {
+            super::saved_hops::count_fragment(&self.plan, &self.keyspace, &self.parts, rows_read);
+        }
         self.rows_read += rows_read;
         self.tablet.fragments.router().traffic().scanned_rows.add(rows_read as u64);
         self.size_next_batch(&batch, rows_read, bytes_max * BATCH_GROWTH);
@@ -502,9 +510,8 @@ impl Source {
                 self.row_keys.push((tablet, key.to_vec()));
             }
             let Some((scan, part)) = current else { break };
-            let own = &self.parts[part].tablet;
-            let (tablet, key) =
-                row_keys.of_entry(&self.plan.table, &self.keyspace, own.id, scan.key(), scan.value())?;
+            let (own, rows) = (&self.parts[part].tablet, self.row_keyspace.as_ref().unwrap_or(&self.keyspace));
+            let (tablet, key) = row_keys.of_entry(&self.plan.table, rows, own.id, scan.key(), scan.value())?;
             // A row that is in memory is taken at once. The first that is not waits, and so do all behind it.
             let read = |stored: &[u8]| self.push(batch, key, stored).map(|()| stored.len());
             match (is_local && self.row_keys.is_empty()).then(|| own.transactions.look_with(&self.view, key, read)) {
@@ -531,7 +538,8 @@ impl Source {
             self.row_keys.drain(..count);
             return Ok(());
         }
-        let (wanted, scanned) = (keys.len(), (self.view, &*self.plan.table, &mut self.keyspace));
+        let keyspace = self.row_keyspace.as_mut().unwrap_or(&mut self.keyspace);
+        let (wanted, scanned) = (keys.len(), (self.view, &*self.plan.table, keyspace));
         let rows = read_keys(self.tablet.fragments.router(), scanned, &mut self.row_keys, wanted).await?;
         let count = rows.len();
         for ((_, key), row) in self.row_keys.iter().zip(rows) {
@@ -576,19 +584,4 @@ impl Source {
         }
         Ok(())
     }
-}
-
-/// The keyspace of a table: from this core's catalog, unless the statement's transaction has created it.
-pub(super) fn keyspace_of(tablet: &TabletContext, table: &Table, context: &Context) -> Result<Arc<Keyspace>> {
-    let new = context.new_keyspaces.iter().find(|keyspace| keyspace.id == table.keyspace).cloned();
-    new.or_else(|| tablet.transactions.with_catalog(|catalog| catalog.keyspace(table.keyspace).cloned())).ok_or_else(
-        || {
-            Error::new(
-                SqlState::SERIALIZATION_FAILURE,
-                format!("table \"{}\" was dropped or is not known here yet", table.name),
-            )
-            .with_hint("Run the transaction again.")
-            .with_stale_catalog()
-        },
-    )
 }

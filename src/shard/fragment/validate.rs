@@ -3,7 +3,11 @@
 //!
 //! Unlike `reread.rs` it has no bound on the rows, and does not wait for the transaction's own pending writes.
 
-use super::{owner::TabletContext, reread::is_outdated, source::Source};
+use super::{
+    owner::TabletContext,
+    reread::{has_uncommitted_keyspace, is_outdated},
+    source::Source,
+};
 use crate::{
     base::{
         ids::{IndexId, PartitionId, StorageId},
@@ -81,10 +85,10 @@ async fn is_same_scan(
     (used, stops_early): (usize, bool),
 ) -> Result<bool> {
     let catalog = tablet.fragments.catalog();
-    if catalog.table_of_storage(scan.table.storage).is_none() {
+    if catalog.table_of_storage(scan.table.storage).is_none() || has_uncommitted_keyspace(&catalog, scan) {
         return Ok(!is_outdated(&catalog, scan));
     }
-    let owned = tablet.owned_throughout(scan.table.keyspace, views).await?;
+    let owned = tablet.owned_throughout(scan.keyspace(), views).await?;
     let Some(positions) = owned else { return Ok(false) };
     let wanted =
         if stops_early && scan.first_rows < BATCH_ROWS { used.min(scan.first_rows + ROWS_BEYOND_LIMIT) } else { used };

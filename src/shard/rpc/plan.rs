@@ -13,7 +13,7 @@ use crate::{
     sql::{
         execute::Measurements,
         expr::{Context, Expr, SettingChange},
-        plan::{Node, table_of},
+        plan::{Node, first_scan},
     },
     txn::{ReadView, TableUses},
 };
@@ -136,16 +136,19 @@ impl Reread {
         matches!(self, Reread::Scans { plan, .. } if matches!(**plan, Node::Aggregate { .. }))
     }
 
-    /// What its fragment has had other tablets read, each with the table.
-    pub fn brought(&self) -> Vec<(Arc<Table>, Reread)> {
+    /// What its fragment has had other tablets read, each with the table and the keyspace.
+    pub fn brought(&self) -> Vec<(Arc<Table>, crate::base::ids::KeyspaceId, Reread)> {
         let mut brought = Vec::new();
         if let Reread::Scans { plan, context } = self {
             each_node(plan, &mut |node| {
                 if let Node::Gather(gather) = node
-                    && let Some(table) = table_of(&gather.input)
+                    && let Some(scan) = first_scan(&gather.input)
                 {
-                    brought
-                        .push((table.clone(), Reread::Scans { plan: gather.input.clone(), context: context.clone() }));
+                    brought.push((
+                        scan.table.clone(),
+                        scan.keyspace(),
+                        Reread::Scans { plan: gather.input.clone(), context: context.clone() },
+                    ));
                 }
             });
         }

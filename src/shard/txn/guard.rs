@@ -215,11 +215,11 @@ impl Transactions {
         let Some(ownership) = self.ownership_now() else { return Ok(()) };
         // The positions of spilled keys are not known any more, only their storages.
         let has_changed = |keyspace| {
-            let differ = |periods: &[Period]| periods.iter().any(|period| period.owned != periods[0].owned);
+            let shrinks = |periods: &[Period]| periods.windows(2).any(|pair| !pair[1].owned.covers(&pair[0].owned));
             ownership.closed().is_some_and(|span| span.keyspace == keyspace)
-                || ownership.since(keyspace, open.first_snapshot).is_some_and(|all| all.is_empty() || differ(all))
+                || ownership.since(keyspace, open.first_snapshot).is_some_and(|all| all.is_empty() || shrinks(all))
         };
-        let mut spilled = open.spilled_storages.iter().filter_map(|storage| self.keyspace_of(*storage));
+        let mut spilled = open.spilled_storages.iter().flat_map(|storage| self.keyspaces_of(*storage));
         let closed = open.keys().find_map(|key| self.check_periods(key, open.first_snapshot, has_stayed).transpose());
         if spilled.any(has_changed) || closed.transpose()?.is_some() {
             return Err(self.conflicts(conflict()));
@@ -236,15 +236,22 @@ impl Transactions {
         }
     }
 
-    pub(super) fn keyspace_of(&self, storage: StorageId) -> Option<KeyspaceId> {
-        let keyspace = self.0.catalog.borrow().table_of_storage(storage).map(|table| table.keyspace);
-        // Temporary rows move with the default keyspace.
-        keyspace.or(storage.is_temporary().then_some(SQL_KEYSPACE))
+    fn keyspaces_of(&self, storage: StorageId) -> Vec<KeyspaceId> {
+        match self.0.catalog.borrow().table_of_storage(storage) {
+            Some(table) => table.keyspaces().collect(),
+            // Temporary rows move with the default keyspace.
+            None => Vec::from_iter(storage.is_temporary().then_some(SQL_KEYSPACE)),
+        }
+    }
+
+    /// Whether rows or index entries of a storage lie in a keyspace.
+    pub(super) fn has_keys_in(&self, storage: StorageId, keyspace: KeyspaceId) -> bool {
+        self.keyspaces_of(storage).contains(&keyspace)
     }
 
     /// The open transactions that have written to a keyspace here, and that a move of its partitions might abort.
     pub fn writers_of(&self, keyspace: KeyspaceId) -> Writers {
-        let is_in = |storage: StorageId| self.keyspace_of(storage) == Some(keyspace);
+        let is_in = |storage: StorageId| self.has_keys_in(storage, keyspace);
         let state = self.0.state.borrow();
         let of_transaction = |open: &Open| {
             let mut buffered = open.keys().filter_map(key::split).map(|(storage, ..)| storage);

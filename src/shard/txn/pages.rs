@@ -159,9 +159,9 @@ fn next_range(catalog: &Catalog, span: &Span, key: &[u8]) -> Result<Option<Range
         return Ok(key::prefix_end(bucket).map(|end| if is_wanted { bucket.to_vec()..end } else { seek(end) }));
     }
     let next_storage = || storage.0.checked_add(1).map(|next| seek(index_start(StorageId(next), IndexId::PRIMARY)));
-    let table = catalog.table_of_storage(storage).filter(|table| table.keyspace == span.keyspace);
+    let table = catalog.table_of_storage(storage).filter(|table| table.keyspaces().any(|id| id == span.keyspace));
     let Some((table, keyspace)) = table.zip(catalog.keyspace(span.keyspace)) else { return Ok(next_storage()) };
-    let is_live = index == IndexId::PRIMARY || table.index(index).is_some();
+    let is_live = table.indexes_in(span.keyspace).any(|own| own == index);
     let ranges = if is_live { keyspace.partitioner().key_ranges(table, index, &span.positions) } else { Vec::new() };
     let next_index = || index.0.checked_add(1).map(|next| seek(index_start(storage, IndexId(next))));
     Ok(ranges.into_iter().find(|range| key < range.end.as_slice()).or_else(next_index).or_else(next_storage))

@@ -85,11 +85,10 @@ fn past_table(binder: &mut Binder<'_>, name: &Name, past: &PastCatalog) -> Resul
         return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("Choose a later time."));
     }
     check_types(table, &past.catalog, context.catalog, shares_ids)?;
-    let keyspace = past.keyspace_of(table)?.clone();
     let mut table = Table::clone(table);
     // The expressions of other indexes would be bound with the present functions.
     table.indexes.retain(|index| index.is_plain());
-    Ok(PastTable { time: past.time, table: Arc::new(table), keyspace })
+    Ok(PastTable { time: past.time, keyspaces: past.keyspaces_of(&table)?, table: Arc::new(table) })
 }
 
 /// The statement compares and prints the old values by the present definitions of their types.

@@ -15,7 +15,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Index, Keyspace, Table},
+    catalog::{Catalog, Index, Keyspace, Table},
 };
 
 /// The buffers in which the writes of one row are put together. Batches have a column for each stored position.
@@ -31,6 +31,8 @@ pub struct BatchEncoder<'a> {
 
 struct Entry<'a> {
     index: &'a Index,
+    /// `None` until [`BatchEncoder::with_index_keyspaces`] has found the index's own.
+    keyspace: Option<&'a Keyspace>,
     key: Vec<u8>,
     tablet: TabletId,
     insert: bool,
@@ -44,10 +46,21 @@ impl<'a> BatchEncoder<'a> {
                 && index.is_plain()
                 && !index.has_extended_entries()
                 && index.collated.is_empty();
-            is_plain.then(|| Entry { index, key: Vec::new(), tablet: TabletId::default(), insert: false })
+            let keyspace = index.keyspace.is_none().then_some(keyspace);
+            is_plain.then(|| Entry { index, keyspace, key: Vec::new(), tablet: TabletId::default(), insert: false })
         };
         let entries = table.indexes.iter().filter(|index| index.is_maintained()).map(entry).collect::<Option<_>>()?;
         Some(BatchEncoder { table, keyspace, key: Vec::new(), row: Vec::new(), tablet: None, entries })
+    }
+
+    /// Adds the keyspaces of the indexes that have their own. Without them, it encodes no row of such a table.
+    pub fn with_index_keyspaces(mut self, catalog: &'a Catalog) -> Option<BatchEncoder<'a>> {
+        for entry in &mut self.entries {
+            if let Some(id) = entry.index.keyspace {
+                entry.keyspace = Some(&**catalog.keyspace(id)?);
+            }
+        }
+        Some(self)
     }
 
     /// Encodes a new row and its index entries. `row_id` is used by tables without a primary key.
@@ -85,9 +98,11 @@ impl<'a> BatchEncoder<'a> {
     }
 
     fn encode_entries(&mut self, columns: &[Column], row: usize) -> Option<()> {
-        let (table, buckets) = (self.table, self.buckets());
+        let table = self.table;
         let (_, _, row_bucket, primary_key) = key::split(&self.key)?;
-        for Entry { index, key, tablet, insert } in &mut self.entries {
+        for Entry { index, keyspace, key, tablet, insert } in &mut self.entries {
+            let keyspace = (*keyspace)?;
+            let buckets = keyspace.partitioner().buckets();
             begin(key, table, index.id);
             *insert = index.is_immediate();
             for part in &index.columns {
@@ -102,7 +117,7 @@ impl<'a> BatchEncoder<'a> {
             if !*insert {
                 key.extend_from_slice(primary_key);
             }
-            *tablet = self.keyspace.tablet_of_key(table, key).filter(|_| key.len() <= KEY_BYTES_MAX)?;
+            *tablet = keyspace.tablet_of_key(table, key).filter(|_| key.len() <= KEY_BYTES_MAX)?;
         }
         Some(())
     }

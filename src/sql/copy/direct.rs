@@ -14,10 +14,10 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Keyspace, Table},
+    catalog::{Catalog, Keyspace, Table},
     sql::utility::{CopyFormat, CopyOptions},
 };
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 /// More digits may be more than 64 bits hold; they take the long way.
 const PLAIN_DIGITS_MAX: usize = 18;
@@ -62,13 +62,21 @@ pub struct Made<'a> {
 /// The entries of one index.
 struct Entries {
     unique: bool,
-    is_global: bool,
+    placing: Placing,
     /// Its parts' places in `spans`.
     spans: Range<usize>,
     /// The entry of the row read last.
     key: Vec<u8>,
     tablet: TabletId,
     insert: bool,
+}
+
+/// What decides the tablet of an entry.
+enum Placing {
+    Row,
+    Columns,
+    /// The index's own keyspace, once [`Direct::with_index_keyspaces`] has found it.
+    Keyspace(Option<Arc<Keyspace>>),
 }
 
 /// How a column takes part in an index.
@@ -161,8 +169,13 @@ impl Direct {
                 spans += 1;
             }
             let key = key::prefix(table.storage, index.id, PartitionId(0)).to_vec();
-            let (unique, is_global, tablet) = (index.unique, index.is_global(), TabletId::default());
-            Some(Entries { unique, is_global, spans: first..spans, key, tablet, insert: false })
+            let placing = match index.keyspace {
+                Some(_) => Placing::Keyspace(None),
+                None if index.is_global() => Placing::Columns,
+                None => Placing::Row,
+            };
+            let (unique, tablet) = (index.unique, TabletId::default());
+            Some(Entries { unique, placing, spans: first..spans, key, tablet, insert: false })
         });
         let indexes = indexes.collect::<Option<_>>()?;
         let prefix = key::prefix(table.storage, IndexId::PRIMARY, PartitionId(0));
@@ -184,6 +197,16 @@ impl Direct {
             spans: vec![0..0; spans],
             padded: String::new(),
         })
+    }
+
+    /// Adds the keyspaces of the indexes that have their own. Without them, all rows of such a table take the long way.
+    pub fn with_index_keyspaces(mut self, catalog: &Catalog) -> Option<Direct> {
+        for (entries, index) in self.indexes.iter_mut().zip(&self.table.indexes) {
+            if let Some(id) = index.keyspace {
+                entries.placing = Placing::Keyspace(Some(catalog.keyspace(id)?.clone()));
+            }
+        }
+        Some(self)
     }
 
     /// Puts the row of a line together, which has neither escapes nor quotes; `None` if it must take the long way. `row_id` is
@@ -211,15 +234,17 @@ impl Direct {
             for span in &self.spans[entries.spans.clone()] {
                 entries.key.extend_from_slice(&self.parts[span.clone()]);
             }
-            let (bucket, tablet) = match entries.is_global {
-                true => place(&self.keyspace, &entries.key[key::PREFIX_BYTES..]),
-                false => self.place,
-            };
-            set_bucket(&mut entries.key, bucket);
-            entries.tablet = tablet;
+            let columns = key::PREFIX_BYTES..entries.key.len();
             if !entries.insert {
                 entries.key.extend_from_slice(&self.key[key::PREFIX_BYTES..]);
             }
+            let (bucket, tablet) = match &entries.placing {
+                Placing::Row => self.place,
+                Placing::Columns => place(&self.keyspace, &entries.key[columns]),
+                Placing::Keyspace(own) => (PartitionId(0), own.as_ref()?.tablet_of_key(&self.table, &entries.key)?),
+            };
+            set_bucket(&mut entries.key, bucket);
+            entries.tablet = tablet;
             (entries.key.len() <= KEY_BYTES_MAX).then_some(())
         })
     }

@@ -18,7 +18,7 @@ use crate::{
         expr::Expr,
         plan::{
             Bound, Pruning, Targets,
-            bounds::{fixed_columns, leading},
+            bounds::{fixed_columns, leading, unskipped},
             expressions::columns_of,
             statistics::{self, Statistics},
         },
@@ -229,6 +229,16 @@ impl<'a> Question<'a> {
     pub fn targets(&self, access: &Access, candidates: &[Candidate<'_>]) -> Targets {
         let fixes = |bounds: &[Bound], columns: usize| columns > 0 && fixed_columns(bounds) == columns;
         let pruning = |index, bounds| Arc::new(Pruning { table: self.table.clone(), index, bounds });
+        let restricts =
+            |bounds: &[Bound]| !matches!(bounds.first(), None | Some(Bound::Range { low: None, high: None }));
+        if self.table.own_keyspace_of(access.index).is_some() {
+            let bounds = unskipped(&access.bounds).to_vec();
+            return match access.in_order {
+                Some(reverse) => Targets::InOrder { pruning: pruning(access.index, bounds), reverse },
+                None if restricts(&bounds) => Targets::Matching(pruning(access.index, bounds)),
+                None => Targets::All,
+            };
+        }
         if let Some(index) = self.table.index(access.index).filter(|index| index.is_global()) {
             return match fixes(&access.bounds, index.columns.len()) {
                 true => Targets::Matching(pruning(index.id, access.bounds.clone())),
@@ -243,12 +253,11 @@ impl<'a> Question<'a> {
             false => self.prefix(&key_parts(self.table, IndexId::PRIMARY)[..columns], candidates).bounds,
         };
         let is_range = self.known.is_range_partitioned(self.table);
-        let restricts = !matches!(bounds.first(), None | Some(Bound::Range { low: None, high: None }));
         match access.in_order {
             Some(reverse) if is_range && is_by_key => {
                 Targets::InOrder { pruning: pruning(IndexId::PRIMARY, bounds), reverse }
             }
-            _ if is_range && restricts || fixes(&bounds, columns) => {
+            _ if is_range && restricts(&bounds) || fixes(&bounds, columns) => {
                 Targets::Matching(pruning(IndexId::PRIMARY, bounds))
             }
             _ => Targets::All,

@@ -2,7 +2,7 @@
 
 use super::{
     machines::{Door, Machines},
-    workload::failovers,
+    workload::{failovers, labels},
 };
 use distdb::{
     base::generate::Random,
@@ -84,6 +84,10 @@ async fn begin_actions(env: Env, machines: Rc<Machines>, plan: super::Plan) {
         let table = match plan.leader_tables && random.one_in(4) {
             true => failovers::TABLES[random.below(3) as usize],
             false => table,
+        };
+        let (table, keys) = match plan.global_indexes && (plan.clients == 0 || random.one_in(2)) {
+            true => (labels::INDEXES.get(random.below(4) as usize).copied().unwrap_or("labels"), labels::TAGS),
+            false => (table, keys),
         };
         let (what, action) = match random.below(8) {
             0..3 => ("partitions split", PartitionAction::Split { pid, key: None }),

@@ -42,7 +42,9 @@ pub(super) fn publish(
     let (id, keyspace, storage, multi) = (staged.id, staged.keyspace, staged.storage, staged.multi.clone());
     let version = staged.version.saturating_add(1);
     let mut table = Table { id, schema: schema.id, name, keyspace, storage, version, multi, ..saved.clone() };
-    if target.is_namespace(&table) && !backup.is_namespace(saved) && table.needs_application_sql() {
+    table.indexes.iter_mut().for_each(|index| index.keyspace = staged.own_keyspace_of(index.id));
+    let needs_sql = table.needs_application_sql() || table.has_index_keyspaces();
+    if target.is_namespace(&table) && !backup.is_namespace(saved) && needs_sql {
         return Err(Error::unsupported(format_args!("making table \"{}\" a key-value namespace", table.name))
             .with_hint("The key-value calls know no constraints or triggers. Choose another schema."));
     }

@@ -73,17 +73,17 @@ pub async fn run(core: &Rc<Core>, step: TableStep, choice: &TableChoice, rows: &
 
 async fn begin(core: &Core, backup: &Catalog, choice: &TableChoice, timestamp: Timestamp) -> Result<TableRestore> {
     let (kv, table) = (core.shard.kv(), names::find(backup, &choice.name)?);
-    let keyspace = backup.keyspaces_to_restore().find(|keyspace| keyspace.id == table.keyspace);
+    let keyspaces = Vec::from_iter(backup.keyspaces_to_restore().filter(|it| table.keyspaces().any(|id| id == it.id)));
     let mut trial = Catalog::clone(&core.shard.catalog());
-    let restore = trial.stage_table(table, keyspace.map(|keyspace| (**keyspace).clone()))?;
+    let restore = trial.stage_table(table, keyspaces.iter().map(|keyspace| (***keyspace).clone()).collect())?;
     let expected = definition::publish(backup, &mut trial, choice, restore)?;
 
     let mut transaction = Transaction::begin(kv);
     transaction.lock_catalog(LOCK_TIMEOUT, pending()).await?;
-    let placed = match keyspace {
-        Some(keyspace) => Some(crate::coordinator::jobs::spread::place(core, keyspace).await?),
-        None => None,
-    };
+    let mut placed = Vec::new();
+    for keyspace in keyspaces {
+        placed.push(crate::coordinator::jobs::spread::place(core, keyspace).await?);
+    }
     let catalog = transaction.catalog_mut()?;
     let restore = catalog.stage_table(table, placed)?;
     prepare_target(core, catalog, backup, restore, table.primary_key.is_none().then_some(timestamp))?;

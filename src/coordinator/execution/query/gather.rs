@@ -592,6 +592,6 @@ pub fn targets_of(gather: &Gather, catalog: &Catalog, context: &Context) -> Resu
 }
 
 fn keyspace_of<'c>(gather: &Gather, catalog: &'c Catalog) -> Result<&'c Arc<Keyspace>> {
-    let table = sql::plan::table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
-    catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table without a keyspace"))
+    let scan = sql::plan::first_scan(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
+    catalog.keyspace(scan.keyspace()).ok_or_else(|| Error::internal("a table without a keyspace"))
 }

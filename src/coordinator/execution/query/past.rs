@@ -77,7 +77,9 @@ impl PastFeed {
             };
             if rows.as_ref().is_err_and(|error| error.state() != SqlState::QUERY_CANCELED) {
                 // The node may not have been missed yet when the scan began.
-                history::check_reachable(core.shard.kv(), &self.scan.past.table, &self.scan.past.keyspace)?;
+                for keyspace in &self.scan.past.keyspaces {
+                    history::check_reachable(core.shard.kv(), &self.scan.past.table, keyspace)?;
+                }
             }
             rows
         })
@@ -87,8 +89,10 @@ impl PastFeed {
 async fn start(scan: &PastScan, parent: &Parent, core: &Core) -> Result<Query> {
     let (past, topology) = (&scan.past, core.shard.router().topology());
     let snapshot = Rc::new(history::pin(core.shard.kv(), past.time).await?);
-    history::check_kept(&topology, past.time, &past.table, &past.keyspace)?;
-    history::check_reachable(core.shard.kv(), &past.table, &past.keyspace)?;
+    for keyspace in &past.keyspaces {
+        history::check_kept(&topology, past.time, &past.table, keyspace)?;
+        history::check_reachable(core.shard.kv(), &past.table, keyspace)?;
+    }
     if let Some(warning) = past.time.warning() {
         // A statement may scan many times as of one time.
         let mut warnings = parent.context.take_warnings();
@@ -97,8 +101,8 @@ async fn start(scan: &PastScan, parent: &Parent, core: &Core) -> Result<Query> {
     }
     // Both the coordinator and the fragments route by the old partition map.
     let (mut catalog, mut context) = (Catalog::default(), Context::clone(&parent.fragment_context));
-    catalog.put_keyspace((*past.keyspace).clone());
-    context.new_keyspaces = vec![past.keyspace.clone()];
+    past.keyspaces.iter().for_each(|keyspace| catalog.put_keyspace((**keyspace).clone()));
+    context.new_keyspaces.clone_from(&past.keyspaces);
     let place = Place { catalog: &catalog, scratch: core.shard.scratch(), access: parent.access.clone() };
     let view = ReadView::of_past(past.time.snapshot);
     let mut query = Query::new(&scan.plan, Arc::new(context), view, Some(snapshot), place, None)?;

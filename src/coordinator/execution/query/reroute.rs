@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     base::ids::KeyspaceId,
-    catalog::{Keyspace, Table},
+    catalog::Keyspace,
     coordinator::state::connection::Connection,
     error::{Error, Result},
     fragment::{
@@ -18,7 +18,7 @@ use crate::{
     },
     kv::Level,
     sql::{
-        plan::{Gather, Targets, table_of},
+        plan::{Gather, Scan, Targets, first_scan},
         routing::{self, OrderedTargets, Target},
     },
     txn::ReadView,
@@ -39,14 +39,14 @@ pub(crate) fn is_allowed(connection: &Connection, view: &ReadView) -> bool {
 /// A partition map that would not have led to a refusal.
 async fn other_map(
     starter: &FragmentStarter<'_>,
-    table: &Table,
+    scan: &Scan,
     refused: &Target,
     searches: &mut MapSearches,
 ) -> Option<Arc<Keyspace>> {
-    let (shard, id) = (starter.shard, table.keyspace);
+    let (shard, id) = (starter.shard, scan.keyspace());
     let differs = |map: &Keyspace| !map.owned_by(refused.tablet).covers(&refused.positions);
     shard.control().try_refresh_catalog().await;
-    if table.is_multi() {
+    if scan.table.is_multi() {
         // Its rows have no snapshot, and are read where they are now.
         return shard.router().catalog().keyspace(id).filter(|map| differs(map)).cloned();
     }
@@ -88,8 +88,8 @@ pub(crate) async fn reroute(
         Feed::Serial { stream, .. } => stream.take().and_then(|mut stream| stream.take_refused()),
         _ => None,
     };
-    let (Some(refused), Some(table)) = (refused, table_of(&gather.input)) else { return Err(refusal) };
-    let map = other_map(starter, table, &refused, searches).await.ok_or(refusal)?;
+    let (Some(refused), Some(scan)) = (refused, first_scan(&gather.input)) else { return Err(refusal) };
+    let map = other_map(starter, scan, &refused, searches).await.ok_or(refusal)?;
     let all = match &gather.targets {
         Targets::InOrder { pruning, reverse } => OrderedTargets::new(pruning, *reverse, map, starter.context).collect(),
         _ => routing::targets(gather, &map, starter.context)?,

@@ -74,6 +74,7 @@ impl<'a> Obstacles<'a> {
                 .or_else(|| self.of_moves(|source, target| id == source || id == target)),
             JobId::Spread => self.of_moves(|_, _| true),
             JobId::Table(_) => None,
+            JobId::Index(_) => self.reported(job),
         }
     }
 
@@ -115,7 +116,7 @@ impl<'a> Obstacles<'a> {
     /// No partition moves while a change of replication copies one of the keyspace's tables.
     fn replication_change(&self, keyspace: KeyspaceId) -> Option<String> {
         let mut tables = replacement::pending(&self.catalog).filter_map(|it| self.catalog.table(it.change.table));
-        let table = tables.find(|table| table.keyspace == keyspace)?;
+        let table = tables.find(|table| table.keyspaces().any(|id| id == keyspace))?;
         Some(format!("table {} is changing its replication", table.name))
     }
 

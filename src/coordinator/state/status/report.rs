@@ -5,14 +5,14 @@ use crate::{
         ids::{NodeId, Seat, ShardId, TableId, TabletId},
         join::join_all,
     },
-    catalog::{Keyspace, Table},
+    catalog::{Keyspace, Table, index_keyspace::leading_index},
     cluster::{
         Topology,
         proto::{ReplicaReport, TransferReport},
     },
     coordinator::state::shared::Core,
     rpc::calls::{self, CoreRequest},
-    sql::bounds::bound_text,
+    sql::bounds::{bound_text, index_bound_text},
     tablet::Call,
 };
 use serde::Serialize;
@@ -141,7 +141,9 @@ impl ClusterReport {
 
     pub fn partition(&self, keyspace: &Keyspace, table: &Table, pid: usize) -> PartitionInfo {
         let (partition, next) = (&keyspace.partitions()[pid], keyspace.partitions().get(pid + 1));
+        let is_of_rows = keyspace.id == table.keyspace;
         let show = |bound: &[u8]| match keyspace.partitioner().is_ordered() {
+            true if !is_of_rows => index_bound_text(table, leading_index(table, keyspace.id), bound),
             true => bound_text(table, bound),
             false => bound.iter().map(|byte| format!("{byte:02x}")).collect(),
         };
@@ -157,7 +159,7 @@ impl ClusterReport {
             tablet: partition.tablet,
             owner: leader.or_else(|| replicas.first().cloned()),
             replicas,
-            ops: own.map(|(_, ops)| ops).sum(),
+            ops: own.take_while(|_| is_of_rows).map(|(_, ops)| ops).sum(),
         }
     }
 }

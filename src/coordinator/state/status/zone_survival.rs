@@ -76,8 +76,8 @@ impl Outage<'_> {
         loss.unavailable.extend(self.of_tablet(system, None).is_unavailable.then_some(system));
         // Thousands of tables may share a keyspace, and only multi-leader tables differ within one.
         let mut verdicts = BTreeMap::new();
-        for table in catalog.tables() {
-            let Some(keyspace) = catalog.keyspace(table.keyspace) else { continue };
+        for (table, id) in catalog.tables().flat_map(|table| table.keyspaces().map(move |id| (table, id))) {
+            let Some(keyspace) = catalog.keyspace(id) else { continue };
             let verdict = verdicts.entry((keyspace.id, table.is_multi().then_some(table.id))).or_insert_with(|| {
                 keyspace.tablets().fold(Verdict::default(), |all, (id, _)| {
                     let own = self.of_tablet(id, table.multi.as_ref());

@@ -213,9 +213,8 @@ fn by_tablet(recorded: Recorded, catalog: &Catalog) -> Result<Checks> {
     let mut checks = Checks::new();
     let first = Reread::with_first_settings(&recorded.reads);
     for (tablet, read) in recorded.reads.iter().chain(&first) {
-        for (table, brought) in read.brought().into_iter().filter(|(table, _)| is_checked(table)) {
-            tablets_of(table.keyspace)
-                .for_each(|other| add_once(&mut checks.entry(other).or_default().0, brought.clone()));
+        for (_, keyspace, brought) in read.brought().into_iter().filter(|(table, ..)| is_checked(table)) {
+            tablets_of(keyspace).for_each(|other| add_once(&mut checks.entry(other).or_default().0, brought.clone()));
         }
         checks.entry(*tablet).or_default().0.push(read.clone());
     }

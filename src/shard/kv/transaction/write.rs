@@ -24,7 +24,11 @@ use crate::{
     rpc::{Interrupt, calls},
     txn::{Expected, TableUse},
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// Bytes of writes that are collected for one tablet before they are sent.
 const BATCH_BYTES: usize = 256 << 10;
@@ -362,6 +366,19 @@ impl Transaction {
     /// For a caller that writes by other means, such as fragments: to be called before tablets can lock or write anything.
     pub fn add_contacted(&mut self, tablets: impl IntoIterator<Item = TabletId>) {
         self.contacted.extend(tablets);
+    }
+
+    /// The same for tablets that a statement may or may not reach. Gives those that the transaction had not contacted.
+    pub fn add_possible_contacts(&mut self, mut tablets: BTreeSet<TabletId>) -> BTreeSet<TabletId> {
+        tablets.retain(|tablet| self.contacted.insert(*tablet));
+        tablets
+    }
+
+    /// Takes those back that the statement has not written to, once it has succeeded. They need not hear of the transaction's end.
+    pub fn remove_unreached(&mut self, possible: &BTreeSet<TabletId>) {
+        for tablet in possible.iter().filter(|tablet| !self.participants.contains(tablet)) {
+            self.contacted.remove(tablet);
+        }
     }
 
     /// For the same caller: these tablets hold writes now.

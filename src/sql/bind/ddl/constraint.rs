@@ -110,6 +110,9 @@ pub(super) fn constraint_action(
         Constraint::Plain(action) => action.clone(),
         Constraint::Key(key, options) => {
             let parameters = index_parameters(binder.source, options, IndexMethod::Btree, Span::empty())?;
+            if key.is_primary && !key.deferral.is_deferrable() {
+                super::storage::check_primary_key_parameters(binder.source, &parameters, Span::empty())?;
+            }
             AlterTable::AddKey(KeyDefinition { parameters, ..key.clone() })
         }
         Constraint::ForeignKey(key, parent) => {

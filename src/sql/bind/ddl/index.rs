@@ -200,7 +200,11 @@ pub(super) fn alter_index(
         return Ok(Define::AlterIndex { table: None, name: name.shown(), set: Vec::new(), reset: Vec::new() });
     }
     let (table, index) = index_named(binder, &name)?;
+    let is_primary_key = index.is_none();
     let set = index_parameters(binder.source, set, index.map(|index| index.method).unwrap_or_default(), name.span)?;
+    if is_primary_key {
+        super::storage::check_primary_key_parameters(binder.source, &set, name.span)?;
+    }
     Ok(Define::AlterIndex { table: Some(table), name: name.name, set, reset: reset.to_vec() })
 }
 

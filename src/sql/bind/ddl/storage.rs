@@ -12,7 +12,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::IndexMethod,
+    catalog::{IndexMethod, IndexPlacement, index_keyspace::PLACEMENT},
     error::Result,
     sql::{
         bind::refusal::{no_such_clause, reject_feature},
@@ -28,6 +28,7 @@ enum Domain {
     Boolean,
     BooleanOrAuto,
     Number(f64, f64),
+    IndexPlacement,
 }
 
 const INT_MAX: f64 = i32::MAX as f64;
@@ -61,6 +62,7 @@ const TABLE_PARAMETERS: &[(&str, Domain)] = &[
 const INDEX_PARAMETERS: &[(&str, Domain)] = &[
     ("fillfactor", Domain::Number(10.0, 100.0)),
     ("deduplicate_items", Domain::Boolean),
+    (PLACEMENT, Domain::IndexPlacement),
     ("vacuum_cleanup_index_scale_factor", Domain::Number(0.0, 1e10)),
 ];
 
@@ -96,7 +98,14 @@ pub(super) fn index_parameters(
     span: Span,
 ) -> Result<Vec<String>> {
     let known = if method == IndexMethod::Btree { INDEX_PARAMETERS } else { OTHER_INDEX_PARAMETERS };
-    check_parameters(source, options.iter(), known, "Leave it out: the parameters of an index have no effect.", span)
+    let hint = "Leave it out: only the parameter placement of a btree or hash index has an effect.";
+    check_parameters(source, options.iter(), known, hint, span)
+}
+
+/// Fails if the parameters of a primary key have `placement`.
+pub(super) fn check_primary_key_parameters(source: &SourceText, parameters: &[String], span: Span) -> Result<()> {
+    let hint = "The rows are stored by their primary key. Choose the table's partitioning instead.";
+    reject_feature(source, IndexPlacement::among(parameters).is_some(), "placement of a primary key", hint, span)
 }
 
 fn check_parameters<'t>(
@@ -128,6 +137,9 @@ fn check_parameters<'t>(
             Domain::Boolean => (truth.is_some(), "Valid values are on and off.".to_owned()),
             Domain::BooleanOrAuto => {
                 (truth.is_some() || value.eq_ignore_ascii_case("auto"), "Valid values are on, off and auto.".into())
+            }
+            Domain::IndexPlacement => {
+                (IndexPlacement::named(&value).is_some(), "Valid values are global and local.".into())
             }
             Domain::Number(min, max) => (
                 value.trim().parse().is_ok_and(|number: f64| (min..=max).contains(&number)),

@@ -85,7 +85,7 @@ pub fn through(table: Arc<Table>, columns: Vec<usize>, with_key: bool, access: A
     let is_by_value = table.partition_positions().all(|position| table.columns[position].data_type.has_ordered_keys());
     let hashed = hashed.filter(|key| at_home && is_by_value && !key.is_empty());
     let hashed = Partitioning::by_columns(hashed.unwrap_or_default());
-    let part = Part { targets, keyspace: Some(table.keyspace), hashed, order: Vec::new() };
+    let part = Part { targets, keyspace: Some(table.keyspace_of(index)), hashed, order: Vec::new() };
     let scan = Scan {
         index,
         bounds,
