@@ -17,6 +17,8 @@ impl Timestamp {
     pub const MIN: Timestamp = Timestamp(0);
     /// After every write.
     pub const MAX: Timestamp = Timestamp(u64::MAX);
+    /// The start of the year 2109, from which writes are refused. The 134 days after it are left for reading the data.
+    pub const END: Timestamp = Timestamp(4_386_441_600_000 << Self::COUNTER_BITS);
     const COUNTER_BITS: u32 = 22;
     /// From a timestamp to the next one that the same node draws.
     pub const STEP: u64 = 1 << 10;
@@ -26,6 +28,13 @@ impl Timestamp {
     /// The first timestamp of a millisecond.
     pub fn from_millis(millis: u64) -> Timestamp {
         Timestamp(millis << Self::COUNTER_BITS)
+    }
+
+    /// The first timestamp of a wall clock's millisecond. A clock outside the range gives `MIN`, and so moves no other.
+    #[inline]
+    pub fn of_wall(micros: i64) -> Timestamp {
+        let micros = micros as u64;
+        if micros < Self::END.millis() * 1000 { Self::from_millis(micros / 1000) } else { Self::MIN }
     }
 
     /// Milliseconds since the Unix epoch.

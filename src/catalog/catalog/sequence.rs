@@ -48,6 +48,34 @@ pub struct SequenceValue {
     pub is_called: bool,
 }
 
+/// Values of a sequence that follow each other.
+#[derive(Clone, Copy, Debug)]
+pub struct SequenceRun {
+    pub first: i64,
+    /// At least 1.
+    pub count: i64,
+    pub increment: i64,
+}
+
+impl SequenceRun {
+    /// A single value.
+    pub fn of(value: i64) -> SequenceRun {
+        SequenceRun { first: value, count: 1, increment: 0 }
+    }
+
+    /// Its last value.
+    pub fn last(&self) -> i64 {
+        (i128::from(self.first) + i128::from(self.count - 1) * i128::from(self.increment)) as i64
+    }
+
+    /// Up to `count` values from its start, and the rest.
+    pub fn split(self, count: u32) -> (SequenceRun, Option<SequenceRun>) {
+        let start = SequenceRun { count: self.count.min(count.into()), ..self };
+        let rest = || SequenceRun { first: start.last() + self.increment, count: self.count - start.count, ..self };
+        (start, (start.count < self.count).then(rest))
+    }
+}
+
 /// The column that a sequence belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnedBy {

@@ -5,12 +5,16 @@
 
 use super::{
     SYSTEM_STORAGE,
-    sequence::{Sequence, SequenceOptions, SequenceValue},
+    sequence::{Sequence, SequenceOptions, SequenceRun, SequenceValue},
     sequence_reset::rank,
 };
-use crate::base::{
-    ids::{IndexId, NodeId, PartitionId, TransactionId},
-    key,
+use crate::{
+    base::{
+        ids::{IndexId, NodeId, PartitionId, TransactionId},
+        key, msgpack,
+        write::{Write, WriteKind},
+    },
+    error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -79,6 +83,25 @@ impl Counter {
     pub fn initial(sequence: &Sequence) -> Counter {
         let (holders, blocks, skipped) = Default::default();
         Counter { value: sequence.initial, version: 0, epoch: 0, holders, blocks, skipped, altered_by: None }
+    }
+
+    /// The counter in a sequence's row, if it has one.
+    pub fn decode(sequence: &Sequence, row: Option<Vec<u8>>) -> Result<Counter> {
+        let Some(bytes) = row else { return Ok(Counter::initial(sequence)) };
+        msgpack::decode(&bytes)
+            .map_err(|cause| Error::corrupt(format!("sequence \"{}\" cannot be decoded: {cause}", sequence.name)))
+    }
+
+    /// The write that stores it.
+    pub fn to_write(&self, id: CounterId) -> Result<Write> {
+        let bytes =
+            msgpack::encode(self).map_err(|cause| Error::internal("a sequence cannot be encoded").with_cause(cause))?;
+        Ok(Write { key: Counter::key(id), kind: WriteKind::Put(bytes) })
+    }
+
+    /// Whether it has a row, and no mark of an ALTER SEQUENCE.
+    pub fn is_settled(&self) -> bool {
+        self.version > 0 && self.altered_by.is_none()
     }
 
     /// Records which values a node has just reserved.
@@ -169,6 +192,14 @@ impl Block {
         (i128::from(self.value.last_value) + i128::from(self.left) * i128::from(self.options.increment)) as i64
     }
 
+    /// Gives out up to `count` further values, and returns their number.
+    pub fn advance(&mut self, count: u32) -> i64 {
+        let count = self.left.min(count.into());
+        (self.value.last_value, self.left) =
+            (self.options.last_of(self.value.last_value, count + 1), self.left - count);
+        count
+    }
+
     fn is_valid(&self, validity: Validity) -> bool {
         match validity {
             Validity::Any => true,
@@ -244,9 +275,18 @@ impl SequenceBlocks {
         let mut entries = self.entries();
         let block = entries.get_mut(&id).filter(|entry| !entry.is_claimed)?.block.as_mut();
         let block = block.filter(|block| block.version == version)?;
-        let (before, count) = (block.value.last_value, block.left.min(count.into()));
-        (block.value.last_value, block.left) = (block.options.last_of(before, count + 1), block.left - count);
+        let before = block.value.last_value;
+        block.advance(count);
         Some(before)
+    }
+
+    /// The same with the values as the result, if there are any.
+    pub fn take_run(&self, id: CounterId, version: u64, count: u32) -> Option<SequenceRun> {
+        let mut entries = self.entries();
+        let block = entries.get_mut(&id).filter(|entry| !entry.is_claimed)?.block.as_mut();
+        let block = block.filter(|block| block.version == version)?;
+        let (before, increment, count) = (block.value.last_value, block.options.increment, block.advance(count));
+        (count > 0).then(|| SequenceRun { first: before + increment, count, increment })
     }
 
     /// Takes back the last `count` values, which end with `last`, unless another was given out since. They may be of the blocks

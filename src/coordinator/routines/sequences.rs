@@ -4,12 +4,10 @@ use crate::{
     base::{boxed::boxed, sqlstate::SqlState, value::Value},
     catalog::{
         Object, Privileges, TEMPORARY_SCHEMA,
-        sequence::{Sequence, SequenceValue},
+        sequence::{Sequence, SequenceRun, SequenceValue},
     },
     coordinator::{
-        execution::sequences::{
-            current_state, exhausted, next_values, sequence_changes::set_value, shared_blocks::Run, take_value,
-        },
+        execution::sequences::{current_state, exhausted, next_values, sequence_changes::set_value, take_value},
         state::{connection::Connection, drawn::SessionSequences},
     },
     error::{Error, Result},
@@ -31,7 +29,7 @@ impl SessionSequences {
                     None if sequence.schema == TEMPORARY_SCHEMA => next_temporary(connection, &sequence)?,
                     // Boxed: every value would have to have room for a transaction.
                     None => match boxed(next_values(connection, sequence, is_for_multi, wanted)).await? {
-                        Run { first, count: 1, .. } => first,
+                        SequenceRun { first, count: 1, .. } => first,
                         run => {
                             self.remember((oid, run.last()), true, || connection.catalog());
                             return Ok(Value::Record([run.first, run.count, run.increment].map(Value::Int8).into()));

@@ -62,6 +62,7 @@ pub mod spill;
 mod table_sample;
 mod top_n;
 mod types;
+mod value_draws;
 mod values;
 mod window;
 

@@ -1,6 +1,10 @@
 //! Literal rows.
 
-use super::{Step, operator::Environment};
+use super::{
+    Step,
+    operator::Environment,
+    value_draws::{draws, with_shared_draws},
+};
 use crate::{
     base::{
         batch::{Batch, value_bytes},
@@ -16,7 +20,7 @@ use crate::{
 };
 
 /// Work of one value, in the units of [`fiber::charge`].
-const VALUE_UNITS: usize = 50;
+pub(super) const VALUE_UNITS: usize = 50;
 
 pub(crate) struct Values {
     rows: Vec<Vec<Expr>>,
@@ -46,7 +50,10 @@ impl Values {
 pub fn values(rows: &[Vec<Expr>], types: &[DataType], context: &Context) -> Result<Batch> {
     let mut batch = Batch::new(types.iter().copied());
     let mut bytes = 0;
-    for row in rows {
+    for (place, row) in rows.iter().enumerate() {
+        if place + 1 < rows.len() && row.iter().any(draws) {
+            return with_shared_draws(batch, bytes, &rows[place..], context);
+        }
         let values = row.iter().map(|expr| constant(expr, context)).collect::<Result<Vec<_>>>()?;
         bytes += values.iter().map(value_bytes).sum::<usize>();
         fiber::charge(VALUE_UNITS * values.len());

@@ -275,9 +275,9 @@ async fn follow(shard: Shard) {
     loop {
         shard.env().sleep(FOLLOW).await;
         let now = shard.sequencer().now();
-        // An epoch that another node was handed, and has told of, is no reason to ask for one.
+        // An answer that another node got from the oracle, and has told of, is no reason to ask for one.
         if now != last
-            && now.counter() > 0
+            && u64::from(now.counter()) >= crate::base::time::Timestamp::STEP
             && let Err(error) = shard.control().catch_up().await
         {
             tracing::debug!(%error, "the system partition does not say what time it is");

@@ -79,7 +79,7 @@ impl Epochs {
         self.alone.get().is_some_and(is_current) || tablets.own().is_broken(Broken::IgnoresPeers)
     }
 
-    /// Waits for an epoch that was allocated after the call.
+    /// Waits for an answer that the oracle began after the call.
     pub async fn catch_up(self: &Rc<Self>) -> Result<()> {
         if !self.are_needed() {
             return Ok(());
@@ -175,6 +175,7 @@ impl Epochs {
                 self.catalog.update(|known| known.max(epoch.catalog));
                 self.missed_since.set(None);
                 router.tablets().clock().shared().hand(epoch.at, env.now());
+                router.tablets().clock().shared().note_answered();
             }));
             request.done.set();
         }

@@ -15,7 +15,8 @@
 //! | `renewal.rs` | rebuilds the replicas of an older copy of the data directory |
 //! | `failover.rs` | epochs and leaders of leader-follower tablets |
 //! | `repair.rs` | gets damaged replicas a sound copy, and announces a full disk |
-//! | `oracle.rs`, `epochs.rs` | the timestamp oracle and its client |
+//! | `oracle.rs`, `clock_poll.rs`, `epochs.rs` | the timestamp oracle and its client |
+//! | `sequence_leader.rs`, `sequence_draws.rs` | ordered sequences at the system tablet's leader, and their client |
 //! | `horizon.rs` | the oldest snapshot of any live node, below which old versions are removed |
 //! | `compaction.rs` | compaction on request, on all cores |
 //! | `fences.rs` | table locks on all tablets of a core at once |
@@ -29,6 +30,7 @@
 mod bootstrap;
 pub mod catalog_file;
 mod catalog_sync;
+mod clock_poll;
 mod compaction;
 pub(crate) mod disk_watch;
 mod epochs;
@@ -46,6 +48,8 @@ mod promotion;
 mod removal;
 mod renewal;
 mod repair;
+mod sequence_draws;
+mod sequence_leader;
 pub mod survivors;
 mod takeover;
 #[cfg(test)]
@@ -60,7 +64,7 @@ pub use promotion::SystemRows;
 
 use self::{
     catalog_sync::CatalogSync, compaction::Compactions, epochs::Epochs, handover::Handovers, horizon::Horizon,
-    oracle::Oracle, ping::Pings, takeover::Takeover, topology::TopologyStore,
+    oracle::Oracle, ping::Pings, sequence_draws::SequenceDraws, takeover::Takeover, topology::TopologyStore,
 };
 use crate::{
     base::{
@@ -107,6 +111,7 @@ struct Inner {
     catalogs: CatalogSync,
     oracle: Oracle,
     epochs: Rc<Epochs>,
+    sequences: Rc<SequenceDraws>,
     takeover: Rc<Takeover>,
     handovers: Rc<Handovers>,
     topology: Rc<TopologyStore>,
@@ -124,12 +129,13 @@ impl Control {
             Rc::new(Takeover::new(router.tablets().clone(), epochs.clone(), catalogs.clone(), handovers.clone()));
         let topology = Rc::new(TopologyStore::new(router.clone(), catalogs.clone()));
         let horizon = Horizon::new(router.clone());
-        let (oracle, pings, compactions) = Default::default();
+        let (oracle, sequences, pings, compactions) = Default::default();
         Control(Rc::new(Inner {
             router,
             catalogs,
             oracle,
             epochs,
+            sequences,
             takeover,
             handovers,
             topology,
@@ -221,10 +227,15 @@ impl Control {
         let epoch = |at| Epoch { at, catalog: router.catalog().version() };
         match request {
             ControlRequest::AllocateEpoch(_) => {
-                oracle.allocate(system, None).await.map(epoch).map(ControlReply::AllocateEpoch)
+                oracle.allocate(router, system, None).await.map(epoch).map(ControlReply::AllocateEpoch)
             }
-            ControlRequest::AllocateEpochWith(call) => {
-                oracle.allocate(system, Some(call.follower)).await.map(epoch).map(ControlReply::AllocateEpochWith)
+            ControlRequest::AllocateEpochWith(call) => oracle
+                .allocate(router, system, Some(call.follower))
+                .await
+                .map(epoch)
+                .map(ControlReply::AllocateEpochWith),
+            ControlRequest::DrawSequence(call) => {
+                boxed(sequence_leader::draw(router, &self.0.epochs, system, call)).await.map(ControlReply::DrawSequence)
             }
             ControlRequest::GetCatalogVersion(_) => {
                 catalog_sync::stored_version(system).await.map(ControlReply::GetCatalogVersion)
@@ -315,6 +326,11 @@ impl Control {
     /// Makes snapshots that begin from now on see everything that any node acknowledged before the call.
     pub async fn catch_up(&self) -> Result<()> {
         self.0.epochs.catch_up().await
+    }
+
+    /// Up to `count` values of an ordered sequence in this core's catalog, by [`calls::DrawSequence`].
+    pub async fn draw_sequence(&self, id: (u32, u64), count: u32) -> Result<Option<calls::SequenceRun>> {
+        self.0.sequences.draw(&self.0.router, id, count).await
     }
 
     /// Brings the clocks of all reachable nodes up to this node's. A snapshot that is open here then also keeps the versions of

@@ -8,6 +8,7 @@
 //! | control | a tablet, usually the system tablet | below | `control/mod.rs` |
 //! | core | a core | below | `shard/dispatch.rs` |
 
+pub use crate::catalog::sequence::SequenceRun;
 pub use crate::tablet::{
     calls::{CommitResult, KeyValue, Lookup, Version},
     multi::calls::{
@@ -29,17 +30,17 @@ use crate::{
     cluster::{
         Change, Topology,
         proto::{
-            CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, Hint, HintCounts, History,
-            HistoryRequest, HotKeys, LeaderStatePart, LeaderStateRequest, LeadershipOffer, LoadReport, LogListing,
-            LogReport, LogReportRequest, MemtableListing, NodeLinks, OpsFilter, Proto, RepairStatus, RowCounts,
-            SnapshotReports, SstableListing, SurvivorReport, SurvivorRequest,
+            CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, CutRequest, DemandReport, Hint,
+            HintCounts, History, HistoryRequest, HotKeys, LeaderStatePart, LeaderStateRequest, LeadershipOffer,
+            LoadReport, LogListing, LogReport, LogReportRequest, MemtableListing, NodeLinks, OpsFilter, Pieces, Proto,
+            RepairStatus, RowCounts, SnapshotReports, SstableListing, SurvivorReport, SurvivorRequest,
         },
     },
     env::queue::{Receiver, Sender},
     replication::multi::proto::CoreStatus,
     rpc::{
         FragmentRequest, Reread, Status, Summary,
-        activity::{ActivityReport, ActivityRequest},
+        activity::{ActivityReport, ActivityRequest, PauseReport, PauseRequest},
         batch::{BatchPart, PartOutcome},
         row_change::{RowStep, RowWriter, StepOutcome},
     },
@@ -128,8 +129,8 @@ family! {
     /// Runs a fragment that is expected to read few rows over this tablet and `others`, which the same core leads. `None` if that
     /// fails or takes long: the caller then runs a fragment on each tablet.
     70 ReadShort { others: Vec<(TabletId, Intervals)>, followers: Vec<(TabletId, FollowerTerm)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;
-    /// The first entries of an index whose key columns lie from `start` up to `end`, over all buckets of some tablets that the same
-    /// core leads, and whether more may follow. `None` if that fails: the caller then reads each tablet by itself.
+    /// [`Probe`] of one range with `wants_versions`, and whether more entries may follow. This call and the next are sent only until
+    /// the feature `range_probes` is enabled.
     71 ScanFirst {
         view: ReadView,
         storage: StorageId,
@@ -140,10 +141,7 @@ family! {
         end: Option<Vec<u8>>,
         limit: u32,
     } -> Option<(Vec<Version>, bool)>, idempotent;
-    /// [`ScanFirst`] for a row program, in either direction. With `wants_rows` each entry of a local index has its row as its value.
-    /// The reply has all entries up to the limit (`fragment/range.rs`), or is `None`. Needs the feature `row_programs`.
-    /// With `must_be_latest` it is also `None` if what it reads may have changed after the snapshot.
-    /// A GIN index is read forward, and its entries of the empty token come first.
+    /// [`Probe`] of one range, without the rows of a global index. Needs the feature `row_programs`.
     80 ReadRange {
         view: ReadView,
         storage: StorageId,
@@ -155,6 +153,26 @@ family! {
         limit: u32,
         reverse: bool,
         wants_rows: bool,
+        must_be_latest: bool,
+    } -> Option<Vec<u8>>, idempotent;
+    /// The first entries of an index in some ranges, over all buckets of tablets that the same core leads (`rpc/probe.rs`). `None` if
+    /// that fails or proves long. A GIN index is read forward, and its entries of the empty token come first. Needs the feature
+    /// `range_probes`.
+    82 Probe {
+        view: ReadView,
+        storage: StorageId,
+        index: IndexId,
+        parts: Vec<(TabletId, Intervals)>,
+        followers: Vec<(TabletId, FollowerTerm)>,
+        /// Of encoded key columns. They are disjoint, and in the order of reading.
+        ranges: Vec<u8>,
+        limit: u32,
+        reverse: bool,
+        /// An entry comes with its row, if its tablet has that.
+        wants_rows: bool,
+        /// An entry comes with its timestamp, and a long reply ends before the limit instead of being `None`.
+        wants_versions: bool,
+        /// The reply is `None` if what it reads may have changed after the snapshot.
         must_be_latest: bool,
     } -> Option<Vec<u8>>, idempotent;
 }
@@ -185,7 +203,7 @@ family! {
     103 AwaitWriters { table: TableId, transaction: TransactionId, spares_key_share: bool } -> (), repeatable;
     /// The stored catalog. A new cluster stores its first one.
     23 LoadCatalog -> Arc<Catalog>, repeatable;
-    /// Starts an epoch after all earlier ones.
+    /// A timestamp after all that were drawn so far, as a rule by starting an epoch.
     25 AllocateEpoch -> Epoch, repeatable;
     /// Records that a node is alive, and where. Replies with the current topology.
     27 Announce { heartbeat: Heartbeat } -> Arc<Topology>, idempotent;
@@ -202,6 +220,9 @@ family! {
     212 CloseTimestamp { at: Timestamp } -> u64, repeatable;
     /// [`AllocateEpoch`] from a core that has a follower of the system tablet, whose term may stand for the read barrier.
     213 AllocateEpochWith { follower: FollowerTerm } -> Epoch, repeatable;
+    /// Draws up to `count` values of an ordered sequence, as this `catalog` version or a later one defines it. `None` leaves that to
+    /// the caller (`control/sequence_leader.rs`). A repetition only leaves a gap. Needs the feature `sequence_draws`.
+    216 DrawSequence { oid: u32, generation: u64, catalog: u64, count: u32, follower: Option<FollowerTerm> } -> Option<SequenceRun>, repeatable;
 }
 
 /// The open writers of a table that a tablet has locked. `None` if no commit is in flight either, so it needs no [`DrainWriters`].
@@ -210,7 +231,7 @@ pub type Undrained = Option<Vec<TransactionId>>;
 /// The reply to [`AllocateEpoch`].
 #[derive(Clone, Copy, Debug)]
 pub struct Epoch {
-    /// The epoch's first timestamp.
+    /// The epoch's first timestamp, or a later one in it after a poll of the clocks.
     pub at: Timestamp,
     /// The version of the catalog at the system tablet's leader.
     pub catalog: u64,
@@ -266,6 +287,8 @@ family! {
     /// Makes the core get an epoch for the caller, which shares its clock. Replies with the version of the catalog at the oracle,
     /// or `None` if the core has not joined its cluster yet.
     249 RelayEpoch -> Option<u64>, idempotent;
+    /// The node's clock, for an oracle with this version of the topology (`Sequencer::polled`). Needs the feature `clock_polls`.
+    217 PollClock { topology: u64 } -> Option<Timestamp>, idempotent;
     /// Fails these lock waits with 40P01.
     42 AbortWaits { waits: Vec<WaitsFor> } -> (), once;
     /// Tells each of `tablets` of the commit at the same position. It travels as a message without a reply, and needs the feature
@@ -299,6 +322,10 @@ family! {
     154 ListSstables { limit: usize } -> Proto<SstableListing>, idempotent;
     /// The operations by key that the core has coordinated, by partition and as a sample of positions.
     155 GetLoad { filter: Proto<OpsFilter> } -> Proto<LoadReport>, idempotent;
+    /// The `auto` partitions that the core leads, and what it has served since the last call. Needs the feature `auto_partitioning`.
+    158 GetDemand -> Proto<DemandReport>, once;
+    /// Where to cut one of those partitions. Needs that feature too.
+    159 FindPieces { request: Proto<CutRequest> } -> Proto<Pieces>, idempotent;
     /// Has the first core keep an operation for a replica that is down. Replies when that is durable.
     190 StoreHint { hint: Proto<Hint> } -> (), idempotent;
     /// For each user key, the merge of the records in the first core's hints.
@@ -339,6 +366,8 @@ family! {
     56 Notify { notifications: Vec<Notification> } -> (), once;
     /// The core's sessions, or its statistics of statements, tables and databases.
     57 GetActivity { request: Proto<ActivityRequest> } -> Proto<ActivityReport>, idempotent;
+    /// A step of the pause of a node's READ COMMITTED sessions. Needs the feature `auto_partitioning`.
+    246 PauseSessions { request: Proto<PauseRequest> } -> Proto<PauseReport>, idempotent;
     /// Makes the node drop its values of a sequence, if it has reserved them before this epoch.
     58 VoidSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> (), idempotent;
     /// [`VoidSequenceBlock`] that replies with the last value which the node has given out of the block, if it knows that.

@@ -103,6 +103,7 @@ impl Request {
             Request::Fragment(FragmentCall::CommitByProgram(call)) => call.clock,
             Request::Fragment(FragmentCall::ReadShort(call)) => call.request.time(),
             Request::Fragment(FragmentCall::ScanFirst(call)) => call.view.snapshot,
+            Request::Fragment(FragmentCall::Probe(call)) => call.view.snapshot,
             Request::Fragment(FragmentCall::ReadRange(call)) => call.view.snapshot,
             Request::Control(_) | Request::Core(_) | Request::Multi(_) => Timestamp::MIN,
         }
@@ -189,7 +190,7 @@ impl Request {
             self,
             Request::Fragment(_)
                 | Request::Core(CoreRequest::ReadKeys(_))
-                | Request::Control(ControlRequest::AllocateEpochWith(_))
+                | Request::Control(ControlRequest::AllocateEpochWith(_) | ControlRequest::DrawSequence(_))
                 | Request::Tablet(BufferWrites(_) | TryWrites(_) | LockKeys(_) | GetMany(_) | GetVouched(_))
         )
     }

@@ -221,6 +221,9 @@ impl Transactions {
     ) -> Result<(), Failure> {
         self.apply_durable();
         let at = self.draw();
+        if at >= Timestamp::END {
+            return Err(super::out_of_timestamps().into());
+        }
         let end = {
             let mut record = self.0.record.borrow_mut();
             Encoder::commit(&mut record, at, &[]).writes(changes.clone());

@@ -232,6 +232,7 @@ impl Transactions {
     pub(super) fn start_whole(&self, writes: Vec<Write>) -> Result<Ticket, Failure> {
         let mut written = Written::default();
         writes.iter().for_each(|write| written.count(&write.key, &write.kind));
+        self.demand().count_writes(writes.iter().map(|write| write.key.as_slice()));
         let started = self.start_commit(None, changes_of(writes), Vec::new(), &[])?;
         self.0.changed.add(&written);
         Ok(started)
@@ -337,7 +338,13 @@ impl Transactions {
         versions: Vec<Timestamp>,
         spilled_storages: &[StorageId],
     ) -> Result<Ticket, Failure> {
-        self.check_clock()?;
+        // Nodes must write the system's own rows to start and to serve reads.
+        let is_system =
+            |key: &[u8]| crate::base::key::split(key).is_some_and(|it| it.0 == crate::catalog::SYSTEM_STORAGE);
+        if self.0.sequencer.has_ended() && !(versions.is_empty() && pairs(&changes).all(|(key, _)| is_system(key))) {
+            return Err(super::out_of_timestamps().into());
+        }
+        self.check_epoch()?;
         let at = self.draw();
         let appended = {
             let mut record = self.0.record.borrow_mut();

@@ -59,6 +59,8 @@ pub enum Broken {
     AcknowledgesBeforeSync,
     /// A tablet accepts writes to a partition during its move to another tablet, and after it.
     WritesAnywhere,
+    /// A move or conversion switches while READ COMMITTED sessions use its tables.
+    SwitchesWithoutPause,
     /// Partitions stay in their tablets when the cluster gets more cores.
     SkipsSpreading,
     /// Replicas are balanced by their number alone.
@@ -67,6 +69,8 @@ pub enum Broken {
     CancelsUnlocked,
     /// A hot partition is split although its load moves on through the keys.
     SplitsMovingLoad,
+    /// A local index is made global however much it is written.
+    IgnoresIndexWrites,
     /// A leader serves reads whatever schema they were planned with.
     TrustsReadSchemas,
     /// A leader refuses a read that was planned before its table got another index.
@@ -91,6 +95,12 @@ pub enum Broken {
     TrustsLeadership,
     /// A node takes itself for the only member of its cluster.
     IgnoresPeers,
+    /// The oracle is always at its ceiling. Its polls of the clocks must make up for that.
+    SparesEpochs,
+    /// It also polls only its own node.
+    PollsNoPeers,
+    /// The system tablet's leader draws from an ordered sequence without a read barrier.
+    DrawsUnconfirmed,
     /// The planner moves replicas as if no node had a zone.
     IgnoresZones,
     /// A query by keys combines rows that have changed after its snapshot.
@@ -139,6 +149,8 @@ pub enum Broken {
     SharesIdSlot,
     /// A scan does not wait for the prepared transactions that have keys in its range.
     ScansPastPrepared,
+    /// A probe is answered at once although a commit in its range is pending.
+    ProbesPastCommits,
     /// An autocommit change reads the row in the tree although a commit of it is pending.
     IgnoresPendingVersion,
     /// An autocommit change that writes nothing replies before the version that it has read is durable.

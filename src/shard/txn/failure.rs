@@ -5,6 +5,18 @@ use crate::{
     error::{Effect, Error, NotOwner},
 };
 
+/// The error at the end of the range of timestamps.
+#[cold]
+pub(crate) fn out_of_timestamps() -> Error {
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the range of transaction timestamps is used up")
+        .with_detail(
+            "Timestamps have reached the year 2109. They never go back, even if a wrong clock took them there.",
+        )
+        .with_hint(
+            "The data can still be read. Check the clocks, and move it to a new node or cluster with `distdb dump`.",
+        )
+}
+
 /// A failed call of this layer.
 #[derive(Debug)]
 pub enum Failure {

@@ -45,6 +45,7 @@ mod commit;
 mod confirmed;
 mod controls;
 mod delete_range;
+mod demand;
 mod drain;
 mod entries;
 mod failure;
@@ -110,7 +111,10 @@ pub use changed::{Changed, Counts};
 pub use commit::Whole;
 #[doc(hidden)]
 pub use controls::Broken;
+pub use demand::Demand;
+pub(crate) use demand::Interval;
 pub use drain::Drain;
+pub(crate) use failure::out_of_timestamps;
 pub use failure::{Failure, RECORDS_MOVED, interrupted, is_interrupted, is_misrouted, is_moved, stale_snapshot};
 pub use fence::Waiting;
 pub use follower::Follower;
@@ -135,7 +139,7 @@ pub use record::{Decision, Record, Writes};
 pub use recover::{needed_from, release_when_flushed};
 pub(crate) use row_change::RowChange;
 pub(crate) use row_commit::{RowCommit, RowOutcome};
-pub use sample::{PositionSample, median};
+pub use sample::{PositionSample, even_pieces, median};
 pub use scan::{Scan, Step};
 pub use schema::SchemaVersion;
 pub use sequencer::{Sequencer, Snapshot, Snapshots};
@@ -469,8 +473,13 @@ impl Transactions {
         Ok(())
     }
 
-    /// Fails when no timestamp can be drawn before a later time was heard of.
+    /// Fails when no timestamp can be drawn for a write.
     fn check_clock(&self) -> Result<(), Failure> {
+        if self.0.sequencer.has_ended() { Err(out_of_timestamps().into()) } else { self.check_epoch() }
+    }
+
+    /// Fails when no timestamp can be drawn before a later time was heard of.
+    fn check_epoch(&self) -> Result<(), Failure> {
         if !self.0.sequencer.is_exhausted(|| self.0.env.now()) {
             return Ok(());
         }

@@ -11,7 +11,7 @@
 use super::waits::Waits;
 use crate::base::{ids::ShardId, limits::OWN_EPOCHS_MAX, time::Timestamp};
 use std::{
-    sync::atomic::{AtomicU64, Ordering, fence},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering, fence},
     time::Duration,
 };
 
@@ -36,6 +36,8 @@ pub struct Sequencer {
     /// read last, so it is never older than the epoch.
     handed: AtomicU64,
     handed_at_millis: AtomicU64,
+    /// See [`Sequencer::note_answered`].
+    is_answered: AtomicBool,
     /// By core: a lower bound of its open snapshots, or [`NO_SNAPSHOT`].
     oldest: Box<[Padded]>,
     /// The last horizon that the nodes of a cluster have agreed on.
@@ -95,6 +97,7 @@ impl Sequencer {
             reads_wall: !follows,
             handed,
             handed_at_millis,
+            is_answered: AtomicBool::new(false),
             oldest,
             cluster_horizon: Padded(AtomicU64::new(0)),
             floor: AtomicU64::new(0),
@@ -124,7 +127,7 @@ impl Sequencer {
         &self.newest_catalog
     }
 
-    /// The node was handed the epoch that begins with `first`, or hears that another one was; `now` is of the monotonic clock.
+    /// The node was handed the epoch that `first` lies in, or hears that another one was; `now` is of the monotonic clock.
     pub fn hand(&self, first: Timestamp, now: Duration) {
         self.handed_at_millis.fetch_max(now.as_millis() as u64, Ordering::SeqCst);
         self.handed.fetch_max(first.millis(), Ordering::SeqCst);
@@ -134,6 +137,23 @@ impl Sequencer {
     /// The first timestamp of the last epoch that the node was handed.
     pub fn handed(&self) -> Timestamp {
         Timestamp::from_millis(self.handed.load(Ordering::SeqCst))
+    }
+
+    /// The oracle has answered a request of this process, so the clock is after all that the node drew before it started.
+    pub fn note_answered(&self) {
+        self.is_answered.store(true, Ordering::Release);
+    }
+
+    /// The clock, for an oracle that polls the members of this version of the topology. `None` if it may lack what the node drew
+    /// before it started, or if the node knows a later version. A new member commits nothing before an old one knows of it.
+    pub fn polled(&self, topology: u64) -> Option<Timestamp> {
+        (self.is_answered.load(Ordering::Acquire) && self.is_alone_since(topology)).then(|| self.last())
+    }
+
+    /// Whether the range of timestamps is used up for writes. Ids are still drawn from the rest, which has over 10¹³.
+    #[inline]
+    pub fn has_ended(&self) -> bool {
+        self.last() >= Timestamp::END
     }
 
     /// The last epoch that will certainly not be handed out any more.
@@ -197,8 +217,8 @@ impl Sequencer {
 
     /// Draws `count` timestamps in a row, [`Timestamp::STEP`] apart, and gives the first.
     pub fn draw_many(&self, count: u64, wall_micros: i64) -> Timestamp {
-        let wall = if self.reads_wall { u64::try_from(wall_micros / 1000).unwrap_or(0) } else { 0 };
-        let wall = Timestamp::from_millis(wall).0 | self.node;
+        let wall = if self.reads_wall { Timestamp::of_wall(wall_micros) } else { Timestamp::MIN };
+        let wall = wall.0 | self.node;
         let after = |last: u64| (((last / Timestamp::STEP + 1) * Timestamp::STEP) | self.node).max(wall);
         let next = |last: u64| Some(after(last) + (count - 1) * Timestamp::STEP);
         // SeqCst: a timestamp is drawn before a key is marked as pending, and a snapshot is read before the mark is looked

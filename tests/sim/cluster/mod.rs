@@ -13,6 +13,12 @@
 #[cfg(test)]
 mod access_tests;
 #[cfg(test)]
+mod auto_placement;
+#[cfg(test)]
+mod auto_placement_tests;
+#[cfg(test)]
+mod auto_table_tests;
+#[cfg(test)]
 mod autocommit_tests;
 #[cfg(test)]
 mod backup_tests;
@@ -41,6 +47,10 @@ mod foreign_key_tests;
 mod handover_tests;
 #[cfg(test)]
 mod history_tests;
+#[cfg(test)]
+mod hop_budget_tests;
+#[cfg(test)]
+mod index_keyspace_tests;
 #[cfg(test)]
 mod index_rebuild_tests;
 #[cfg(test)]
@@ -91,12 +101,16 @@ mod page_tests;
 #[cfg(test)]
 mod participant_tests;
 #[cfg(test)]
+mod pause_tests;
+#[cfg(test)]
 mod pending_tests;
 #[cfg(test)]
 mod pipeline_tests;
 mod plan;
 #[cfg(test)]
 mod plan_cache_tests;
+#[cfg(test)]
+mod probe_tests;
 #[cfg(test)]
 mod read_committed_tests;
 #[cfg(test)]
@@ -124,6 +138,8 @@ mod scale_tests;
 #[cfg(test)]
 mod scan_tests;
 #[cfg(test)]
+mod sequence_draw_tests;
+#[cfg(test)]
 mod sequence_tests;
 #[cfg(test)]
 mod serializable_tests;
@@ -143,6 +159,8 @@ mod table_restore_tests;
 mod temporary_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod timestamp_tests;
 mod trace;
 mod verify;
 #[cfg(test)]
@@ -361,6 +379,9 @@ impl Scenario {
     /// Creates the tables, and then the clients that use them.
     async fn start_clients(&self, workload: &Rc<Workload>) -> Option<Vec<Task<()>>> {
         let Plan { tables, clients, booking_clients, books_rows, multi_clients, families, .. } = self.plan;
+        if self.plan.is_scalable {
+            workload::placement::choose_defaults(self.client(670)).await;
+        }
         let mut setup = Workload::setup(tables);
         if booking_clients > 0 {
             setup.extend(Workload::setup_bookings(tables, books_rows));
@@ -380,6 +401,7 @@ impl Scenario {
         if self.plan.leader_tables {
             setup.extend(workload::failovers::setup());
         }
+        setup.extend(workload::labels::setup(tables).into_iter().filter(|_| self.plan.global_indexes));
         setup.extend((self.plan.migration_clients > 0).then(workload::migrations::setup));
         setup.extend(families.into_iter().flat_map(|enforcement| Workload::setup_families(tables, enforcement)));
         self.within(START_MAX, &setup, "a new cluster").await.then_some(())?;
@@ -408,6 +430,14 @@ impl Scenario {
             let clients = [660, 661, 662].map(|number| self.client(number));
             tasks.push(self.env.spawn(TaskClass::Query, workload::conversions::run(workload.clone(), clients)));
         }
+        if self.plan.is_scalable {
+            tasks.push(
+                self.env.spawn(TaskClass::Query, workload::placement::convert(workload.clone(), self.client(671))),
+            );
+        }
+        let label = |number| workload::labels::run(workload.clone(), self.client(680 + number), number);
+        let labelers = (0..workload::labels::CLIENTS).filter(|_| self.plan.global_indexes);
+        tasks.extend(labelers.map(|number| self.env.spawn(TaskClass::Query, label(number))));
         let shift = |number| self.env.spawn(TaskClass::Query, workload.clone().work_shifts(self.client(190 + number)));
         tasks.extend((0..self.plan.serializable_clients).map(shift));
         let ledger =

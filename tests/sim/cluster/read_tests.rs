@@ -311,6 +311,13 @@ fn they_hold_with_several_cores_and_leases() {
 }
 
 #[test]
+fn they_hold_while_the_oracle_polls_the_clocks() {
+    for seed in seeds(4..5) {
+        check_all(Plan { adjust: |options| options.transactions.broken = Some(Broken::SparesEpochs), ..plan(seed) });
+    }
+}
+
+#[test]
 fn they_hold_on_nodes_without_a_replica() {
     check_all(Plan { nodes: 5, ..plan(3) });
 }

@@ -10,7 +10,7 @@ use futures_lite::future::zip;
 use std::collections::BTreeSet;
 
 /// The numbers in the first column of a statement's rows.
-async fn numbers(machine: &Machine, text: &str) -> Vec<i64> {
+pub(super) async fn numbers(machine: &Machine, text: &str) -> Vec<i64> {
     let answer = on(machine, text).await;
     let number = |line: &str| line.split_once('(')?.1.strip_suffix(')')?.parse().ok();
     let numbers = Vec::from_iter(answer.lines().filter_map(number));
@@ -18,7 +18,7 @@ async fn numbers(machine: &Machine, text: &str) -> Vec<i64> {
     numbers
 }
 
-async fn draw(machine: &Machine, sequence: &str, count: u32) -> Vec<i64> {
+pub(super) async fn draw(machine: &Machine, sequence: &str, count: u32) -> Vec<i64> {
     numbers(machine, &format!("SELECT nextval('{sequence}') FROM generate_series(1, {count})")).await
 }
 

@@ -12,14 +12,13 @@ use crate::{
         ids::{Seat, ShardId, TableId},
         key,
         lock_mode::LockMode,
-        msgpack,
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
     },
     catalog::{
         Catalog, TEMPORARY_SCHEMA,
-        sequence::{Sequence, SequenceValue},
+        sequence::{Sequence, SequenceRun, SequenceValue},
         sequence_blocks::{Block, Claim, Counter, CounterId, SequenceBlocks, Validity},
         system_tablet,
     },
@@ -30,7 +29,6 @@ use crate::{
     shard::Shard,
     txn::{ReadView, stale_snapshot},
 };
-use shared_blocks::Run;
 use std::{sync::Arc, time::Duration};
 
 /// Between two looks at a block that another task is replacing, and between two tries of a counter's transaction.
@@ -82,7 +80,7 @@ pub(super) fn give_back(connection: &Connection, (oid, kept): (u32, i64), unused
 /// What came of an attempt to get a block.
 enum Reserved {
     /// The first value of a new block, or values of the block that an ordered sequence shares.
-    Values(Run),
+    Values(SequenceRun),
     /// The node's block is to be looked at again.
     Nothing,
     /// Another transaction has altered the sequence in this epoch.
@@ -96,13 +94,13 @@ pub async fn next_values(
     mut sequence: Arc<Sequence>,
     is_for_multi: bool,
     wanted: u32,
-) -> Result<Run> {
+) -> Result<SequenceRun> {
     let (core, cancel) = (&*connection.core, &*connection.cancel);
     let (mut began, mut awaited) = (core.shard.env().now(), None);
     loop {
         super::plan::pinned::check_sequence(connection, &sequence)?;
         if let Some(value) = take_value(core, &sequence, is_for_multi) {
-            return Ok(Run::of(value));
+            return Ok(SequenceRun::of(value));
         }
         let attempt = async {
             if shared_blocks::applies(&core.shard, &sequence) {
@@ -183,7 +181,17 @@ async fn draw_in_order(
     awaited: Option<u64>,
 ) -> Result<Reserved> {
     let (core, cancel) = (&*connection.core, &*connection.cancel);
+    let at_leader = || cancel.race(shared_blocks::draw_at_leader(&core.shard, sequence, wanted));
+    if let Some(run) = at_leader().await? {
+        return Ok(Reserved::Values(run));
+    }
     let (now, (transaction, mut counter)) = (core.shard.env().now(), cancel.race(read(&core.shard, sequence)).await?);
+    // Another caller may have settled the counter since. Competing with the leader for the next block would leave a gap.
+    if counter.is_settled()
+        && let Some(run) = at_leader().await?
+    {
+        return Ok(Reserved::Values(run));
+    }
     let mark = counter.altered_by;
     if is_altered_by_other(connection, &mut counter, awaited) {
         return Ok(Reserved::Altered(counter.epoch));
@@ -219,7 +227,7 @@ async fn next_block(
         counter.record(node, sequence.generation, &mut block);
     }
     write(core, transaction, sequence, &counter).await?;
-    Ok(if claim.install(block) { Reserved::Values(Run::of(block.value.last_value)) } else { Reserved::Nothing })
+    Ok(if claim.install(block) { Reserved::Values(SequenceRun::of(block.value.last_value)) } else { Reserved::Nothing })
 }
 
 /// Whether the session must wait for another transaction's ALTER SEQUENCE. The mark of one that was awaited is removed.
@@ -284,7 +292,7 @@ pub async fn current_state(shard: &Shard, catalog: &Catalog, sequence: &Sequence
 /// The counter, and a transaction that fails if another has changed it since.
 pub(super) async fn read(shard: &Shard, sequence: &Sequence) -> Result<(Transaction, Counter)> {
     let mut transaction = Transaction::begin_current(shard.kv()).await?;
-    let counter = decode(sequence, transaction.get(Counter::key(sequence.counter())).await?)?;
+    let counter = Counter::decode(sequence, transaction.get(Counter::key(sequence.counter())).await?)?;
     Ok((transaction, counter))
 }
 
@@ -292,14 +300,8 @@ pub(super) async fn read(shard: &Shard, sequence: &Sequence) -> Result<(Transact
 pub async fn value_at(shard: &Shard, sequence: &Sequence, snapshot: Timestamp) -> Result<SequenceValue> {
     let keys = [(system_tablet(&shard.catalog()), Counter::key(sequence.counter()))];
     let row = shard.kv().get_many(ReadView::at(snapshot), &keys, |_| Ok(())).await?.pop().flatten();
-    let counter = decode(sequence, row)?;
+    let counter = Counter::decode(sequence, row)?;
     Ok(counter.furthest(&sequence.options, counter.value))
-}
-
-fn decode(sequence: &Sequence, row: Option<Vec<u8>>) -> Result<Counter> {
-    let Some(bytes) = row else { return Ok(Counter::initial(sequence)) };
-    msgpack::decode(&bytes)
-        .map_err(|cause| Error::corrupt(format!("sequence \"{}\" cannot be decoded: {cause}", sequence.name)))
 }
 
 pub(super) async fn write(
@@ -308,10 +310,8 @@ pub(super) async fn write(
     sequence: &Sequence,
     counter: &Counter,
 ) -> Result<()> {
-    let bytes = msgpack::encode(counter);
-    let bytes = bytes.map_err(|cause| Error::internal("a sequence cannot be encoded").with_cause(cause))?;
     let mut batch = WriteBatch::new(transaction.catalog(), Vec::new());
-    batch.push(Write { key: Counter::key(sequence.counter()), kind: WriteKind::Put(bytes) })?;
+    batch.push(counter.to_write(sequence.counter())?)?;
     if counter.version == 1 && core.shard.env().random_u64().is_multiple_of(SWEEP_INTERVAL) {
         sweep(core, &mut transaction, &mut batch).await?;
     }

@@ -2,6 +2,7 @@
 
 use crate::rpc::codec::form::record;
 use crate::{
+    rpc::calls::SequenceRun,
     tablet::{
         raft::FollowerTerm,
         reads::{BatchView, TabletKeys, TabletValues},
@@ -10,6 +11,7 @@ use crate::{
 };
 
 record!(BatchView { snapshot, is_latest, catalog });
+record!(SequenceRun { first, count, increment });
 record!(FollowerTerm { node, incarnation, term });
 record!(TabletKeys { tablet, follower, keys });
 record!(TabletValues { term, at, values });

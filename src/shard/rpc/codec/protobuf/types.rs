@@ -28,7 +28,7 @@ use crate::{
     rpc::{
         FragmentRequest, Heartbeat, Modify, ModifyKind, Reread, ScratchStatistics, Status, Stop,
         batch::{BatchAction, BatchPart, BatchResult, BatchStep, PartOutcome},
-        calls::{CommitResult, Epoch, LockReport, Lookup, Notification},
+        calls::{CommitResult, Epoch, LockReport, Lookup, Notification, SequenceRun},
         codec::{
             Form, Reader, Writer,
             reader::{broken, unknown},
@@ -140,6 +140,7 @@ message!(Seat { 1 node, 2 core });
 enumeration!(Effect { 1 NotDone, 2 Unknown });
 
 // The control plane and sessions.
+message!(SequenceRun { 1 first, 2 count, 3 increment });
 message!(Epoch { 1 at, 2 catalog });
 message!(Delta { 1 base, 2 version, 3 rows });
 message!(Stop { 1 secret, 2 ends });
