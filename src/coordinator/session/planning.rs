@@ -24,14 +24,18 @@ pub(super) type ScriptPlan = std::result::Result<PlanHit, Miss>;
 /// The statement of a Parse message or of PREPARE. For `fixes_clock` see [`crate::sql::BindContext::fixes_clock`].
 pub(super) async fn prepare(session: &mut Session, text: &str, oids: &[u32], fixes_clock: bool) -> Result<Prepared> {
     let key = PlanKey::of(&session.connection, text, oids, fixes_clock);
-    let mut prepared = match cached(session, key.as_ref(), text, oids, fixes_clock) {
-        Ok(prepared) => accept(session, prepared.parsed()).map(|()| prepared)?,
-        Err(miss) => {
-            let parsed = boxed(session.parse_one(text)).await?;
-            accept(session, &parsed)?;
-            boxed(plan(session, (key, miss), parsed, oids, fixes_clock)).await?
+    // The match ends before any wait, so that the future needs no room for a statement.
+    let miss = match cached(session, key.as_ref(), text, oids, fixes_clock) {
+        Ok(mut prepared) => {
+            accept(session, prepared.parsed())?;
+            prepared.declare(session, oids);
+            return Ok(prepared);
         }
+        Err(miss) => miss,
     };
+    let parsed = boxed(session.parse_one(text)).await?;
+    accept(session, &parsed)?;
+    let mut prepared = boxed(plan(session, (key, miss), parsed, oids, fixes_clock)).await?;
     prepared.declare(session, oids);
     Ok(prepared)
 }

@@ -25,10 +25,11 @@ const SETUP: &str = "
     ALTER TABLE own ENABLE ROW LEVEL SECURITY;
     CREATE POLICY even ON own USING (n % 2 = 0);
     INSERT INTO own SELECT k, k FROM generate_series(1, 30) k;
-    GRANT ALL ON t, drawn, drawn_id_seq, named, jobs, own TO guest";
+    CREATE TABLE pages (k int PRIMARY KEY, views gcounter) WITH (replication = 'multi');
+    GRANT ALL ON pages, t, drawn, drawn_id_seq, named, jobs, own TO guest";
 
 /// `#` is a number, `@` a string, `~` a time and `^` a label. Those with `true` must come to use a generic plan.
-const STATEMENTS: [(bool, &str); 29] = [
+const STATEMENTS: [(bool, &str); 32] = [
     (true, "SELECT * FROM t WHERE k = #"),
     (true, " /* é */ SELECT \"t\".\"v\", 1 AS \"a\" FROM \"t\" WHERE \"t\".\"k\" = # LIMIT 21 ; -- 5"),
     (true, "SELECT current_query() FROM t WHERE k = '#'"),
@@ -54,6 +55,9 @@ const STATEMENTS: [(bool, &str); 29] = [
     (false, "SELECT k FROM jobs WHERE owner = # AND state = ^ ORDER BY k"),
     (true, "SELECT n FROM own WHERE k = #"),
     (true, "UPDATE own SET n = # WHERE k = #"),
+    (true, "INSERT INTO pages VALUES (#, #)"),
+    (true, "UPDATE pages SET views = views + # WHERE k = #"),
+    (true, "SELECT views FROM pages WHERE k = #"),
     (true, "DELETE FROM t WHERE k IN (#)"),
     (false, "SELECT #, @ FROM t WHERE k = 399"),
     (false, "SELECT k, -k FROM t WHERE k IN (398, 399) ORDER BY # LIMIT #"),
