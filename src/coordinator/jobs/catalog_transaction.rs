@@ -1,7 +1,9 @@
 //! A transaction of a background job that changes the catalog, together with rows of any tablets. It needs no session.
 
+use super::pause::Pause;
 use crate::{
     base::{
+        boxed::boxed,
         ids::{TableId, TabletId},
         lock_mode::LockMode,
         time::Timestamp,
@@ -12,6 +14,7 @@ use crate::{
     error::Result,
     kv::{CatalogAccess, CatalogLocks, Fencing, LockTarget, Transaction},
 };
+use futures_lite::future::or;
 use std::{future::pending, rc::Rc, sync::Arc, time::Duration};
 
 /// How long a table's open writers are waited for. New ones go on meanwhile, but for pauses of up to 8 seconds. Those would grow
@@ -39,6 +42,7 @@ pub async fn await_catalog_commit(core: &Core) {
 pub struct CatalogTransaction {
     transaction: Transaction,
     _process: Process,
+    _pause: Option<Pause>,
 }
 
 /// An entry among the core's sessions, through which a stopping node cancels the wait for the lock.
@@ -60,23 +64,26 @@ impl CatalogTransaction {
         let process = Process { core: core.clone(), id: core.register(core.shard.env().random_u64() as i32, &cancel) };
         let mut transaction = Transaction::begin(core.shard.kv());
         transaction.lock_catalog(Some(lock_timeout), cancel.requested()).await?;
-        Ok(CatalogTransaction { transaction, _process: process })
+        Ok(CatalogTransaction { transaction, _process: process, _pause: None })
     }
 
     /// The same with a table locked in ACCESS EXCLUSIVE mode. It fails with 55P03 rather than keep the table's writers waiting
-    /// for other schema changes.
+    /// for other schema changes. READ COMMITTED sessions do not use the table until its end (`pause.rs`).
     pub async fn begin_with_table(core: &Rc<Core>, table: TableId) -> Result<CatalogTransaction> {
         let cancel = Rc::new(Cancel::default());
         let process = Process { core: core.clone(), id: core.register(core.shard.env().random_u64() as i32, &cancel) };
+        let pause = cancel.race(boxed(Pause::of_table(core, table))).await?;
         let (mut transaction, briefly) = (Transaction::begin(core.shard.kv()), Some(BLOCKING_WAIT_MAX));
         transaction.begin_statement();
         cancel
             .race(transaction.lock_name(LockTarget::Table(table), (LockMode::AccessExclusive, true), briefly))
             .await?;
         let fencing = Fencing { yields: true, ..Fencing::default() };
-        transaction.fence_table(table, fencing, Some(WRITERS_WAIT_MAX), cancel.requested()).await?;
+        transaction
+            .fence_table(table, fencing, Some(WRITERS_WAIT_MAX), or(cancel.requested(), pause.overdue()))
+            .await?;
         transaction.lock_catalog(briefly, cancel.requested()).await?;
-        Ok(CatalogTransaction { transaction, _process: process })
+        Ok(CatalogTransaction { transaction, _process: process, _pause: Some(pause) })
     }
 
     /// The catalog with the changes of this transaction.

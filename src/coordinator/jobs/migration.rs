@@ -1,7 +1,8 @@
 //! Moves the rows at some positions of a keyspace from one tablet to another, while they are read and written.
 //!
 //! 1. The source's leader copies all rows and index entries, and then what has changed meanwhile, until that is little.
-//! 2. It lets the open writers of the positions finish (`txn/drain.rs`). It closes the positions, so that writers wait, and copies the last changes.
+//! 2. It pauses the READ COMMITTED sessions (`pause.rs`), and lets the other open writers of the positions finish (`txn/drain.rs`).
+//!    It closes the positions, so that writers wait, and copies the last changes.
 //! 3. One transaction changes the catalog and the ownership rows of both tablets (`txn/ownership.rs`).
 //! 4. The source deletes the rows that were left behind (`cleanup.rs`).
 //!
@@ -11,15 +12,17 @@
 use super::{
     CATALOG_LOCK_TIMEOUT,
     catalog_transaction::CatalogTransaction,
+    pause::{Pause, Survey},
+    postponed::Attempts,
     tablet::{TabletClient, changed},
 };
 use crate::{
-    base::{sqlstate::SqlState, time::Timestamp},
+    base::{boxed::boxed, sqlstate::SqlState, time::Timestamp},
     coordinator::state::shared::Core,
     error::{Error, Result},
     rpc::calls,
     tablet::transfers::Meter,
-    txn::{MigrationToken, Span, Transactions, Wanted, Writers},
+    txn::{MigrationToken, Snapshot, Span, Transactions, Wanted, Writers},
 };
 use std::{rc::Rc, time::Duration};
 
@@ -37,7 +40,7 @@ const CLOSED_MAX: Duration = Duration::from_secs(10);
 
 /// How long the switch waits for a moment without open writers, which it might abort. A bulk load is waited for much longer.
 const SMALL_WRITERS_WAIT: Duration = Duration::from_millis(500);
-/// How long new writers wait for the open ones. Those that are left then fail.
+/// How long new writers wait for the open ones. Those that are left then fail; none of them is READ COMMITTED.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 const WRITERS_POLL: Duration = Duration::from_millis(5);
 
@@ -64,6 +67,20 @@ enum Pace {
     Unlimited,
 }
 
+/// The rows that an attempt has copied.
+pub(super) struct Copied {
+    span: Span,
+    token: MigrationToken,
+    /// The changes after this time are missing.
+    since: Timestamp,
+    /// When the attempt began, on the core's clock.
+    pub updated: Duration,
+    /// Another leader of a leader-follower tablet may lack rows that were copied.
+    leader: Transactions,
+    /// Keeps the tombstones that later passes must see.
+    _snapshot: Snapshot,
+}
+
 /// One move.
 pub(super) struct Migration<'a> {
     pub core: &'a Rc<Core>,
@@ -83,21 +100,32 @@ impl Drop for Closing<'_> {
 }
 
 impl Migration<'_> {
-    pub async fn run(&self) -> Result<()> {
-        // Keeps the tombstones that later passes must see.
-        let _snapshot = self.core.shard.begin_snapshot();
+    /// One attempt. If it gives way to sessions, it leaves its copy in `attempts`.
+    pub async fn run(&self, attempts: &mut Attempts) -> Result<()> {
+        let leader = self.transactions()?;
+        if attempts.since.is_some() {
+            // Nothing is copied while the obstacle lasts.
+            boxed(Survey::of_move(self.core, &leader, &self.span)).await?;
+        }
+        let (_snapshot, updated) = (self.core.shard.begin_snapshot(), self.core.shard.env().now());
         // The passes go by the source's clock, which must not be behind that snapshot.
         self.core.shard.control().share_clock().await;
-        let token = self.announce().await?;
-        let mut since = self.copy(token, Timestamp::MIN).await?;
-        for _ in 1..SWITCH_TRIES_MAX {
+        let (token, since) = match &attempts.copied {
+            Some(it) if it.span == self.span && it.leader.check_leads().is_ok() => (it.token, it.since),
+            _ => (self.announce().await?, Timestamp::MIN),
+        };
+        let mut since = self.copy(token, since).await?;
+        attempts.copied = Some(Copied { span: self.span.clone(), token, since, updated, leader, _snapshot });
+        let mut tries = 1;
+        loop {
             since = self.await_writers(token, since).await?;
-            match self.switch(token, since).await {
-                Err(error) if error.state() == SqlState::SERIALIZATION_FAILURE => {}
+            match boxed(self.switch(token, since)).await {
+                Err(error) if error.state() == SqlState::SERIALIZATION_FAILURE && tries < SWITCH_TRIES_MAX => {
+                    tries += 1
+                }
                 switched => return switched,
             }
         }
-        self.switch(token, since).await
     }
 
     /// The source's open transactions. They go to each new leader, so the move ends if that is on another core.
@@ -158,6 +186,8 @@ impl Migration<'_> {
             };
             if env.now() < began + wait_max && !self.core.stopping.get() {
                 if writers == Writers::Large {
+                    // It need not hold up the core's other moves if it is READ COMMITTED.
+                    boxed(Survey::of_move(self.core, &transactions, &self.span)).await?;
                     has_met_large = true;
                     let cause =
                         format!("a bulk load or another large transaction writes to partition {}", self.source.tablet);
@@ -210,11 +240,13 @@ impl Migration<'_> {
 
     /// Closes the positions, copies the last changes, and makes the target their owner.
     async fn switch(&self, token: MigrationToken, since: Timestamp) -> Result<()> {
+        let survey = boxed(Survey::of_move(self.core, &self.transactions()?, &self.span)).await?;
         let mut transaction = CatalogTransaction::begin(self.core, CATALOG_LOCK_TIMEOUT).await?;
+        let pause = boxed(survey.pause()).await?;
         let env = self.core.shard.env().clone();
         self.core.closing.set(Some(self.source.tablet));
         let _closing = Closing(self.core);
-        let written = env.timeout(CLOSED_MAX, self.close_and_write(&mut transaction, token, since)).await;
+        let written = env.timeout(CLOSED_MAX, self.close_and_write(&mut transaction, &pause, token, since)).await;
         let switched = match written.unwrap_or_else(|| Err(Error::internal("the last changes took too long"))) {
             Ok(()) => transaction.commit().await,
             Err(error) => {
@@ -226,12 +258,19 @@ impl Migration<'_> {
             // If the commit is not decided yet, this waits for it.
             self.source.reopen().await?;
         }
+        // These reads wait until the tablets know the decision. Before that, they would refuse the paused sessions.
+        for client in [&self.source, &self.target].into_iter().filter(|_| switched.is_ok()) {
+            if let Err(error) = client.ask(calls::GetOwnership).await {
+                tracing::debug!(%error, tablet = %client.tablet, "a tablet has not confirmed a move");
+            }
+        }
         switched
     }
 
     async fn close_and_write(
         &self,
         transaction: &mut CatalogTransaction,
+        pause: &Pause,
         token: MigrationToken,
         since: Timestamp,
     ) -> Result<()> {
@@ -240,6 +279,7 @@ impl Migration<'_> {
         let moved = keyspace.after_move(&span.positions, self.source.tablet, self.target.tablet).ok_or_else(changed)?;
         let (env, transactions) = (self.core.shard.env(), self.transactions()?);
         let (drain, until) = (transactions.drain_span(span.clone()), env.now() + DRAIN_MAX);
+        pause.check_bystanders(&transactions.writers_in(span))?;
         while !drain.is_done() && env.now() < until && !self.core.stopping.get() {
             env.sleep(WRITERS_POLL).await;
         }

@@ -128,7 +128,9 @@ pub(super) async fn begin_portal(session: &mut Session, name: &str) -> Result<()
     let prepared = portal.prepared.clone();
     prepared.note_run();
     (session.last_in_batch, session.ends_script) = (false, false);
-    let run = begin_query(session, &prepared, values).await.inspect_err(|_| _ = session.portals.remove(name))?;
+    let mut run = begin_query(session, &prepared, values).await.inspect_err(|_| _ = session.portals.remove(name))?;
+    run.hold_tables(session);
+    session.connection.activity.release_tables();
     if let Some(portal) = session.portals.get_mut(name) {
         (portal.suspended, portal.context) = (Some(run), session.state.context.take());
     }

@@ -124,7 +124,8 @@ impl Session {
         let context = self.state.context.clone();
         self.state.admission.release_closed();
         self.execution().apply_effects().await?;
-        let run = std::mem::replace(&mut self.run, Run::None);
+        let mut run = std::mem::replace(&mut self.run, Run::None);
+        run.hold_tables(self);
         if let Some(name) = self.running_portal.take()
             && let Some(portal) = self.portals.get_mut(&name)
         {

@@ -29,6 +29,7 @@ pub(super) async fn adopt(session: &mut Session, cursors: BTreeMap<String, Curso
             }
             None => Run::Rows { batches: cursor.ready, tag: Tag::counted("SELECT", cursor.rows) },
         });
+        portal.suspended.iter_mut().for_each(|run| run.hold_tables(session));
         session.portals.insert(&name, portal);
     }
     Ok(())

@@ -59,6 +59,17 @@ pub enum Run {
     CopyOut(Box<CopyOut>),
 }
 
+impl Run {
+    /// Before it is put aside in a portal: a query takes over the holds of the running statement.
+    pub(super) fn hold_tables(&mut self, session: &Session) {
+        if let Run::Query(query) = self
+            && query.visibility.tables.is_none()
+        {
+            query.visibility.tables = session.connection.activity.holds.keep(session.began);
+        }
+    }
+}
+
 /// Begins a statement with values for its parameters. Its timer runs already (`begin_running`).
 // An `async fn` builds its future in place. The caller would copy one that a plain function returns, and this one is large.
 pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {

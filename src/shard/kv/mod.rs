@@ -31,7 +31,7 @@ pub use transaction::{
     AfterLock, CatalogAccess, CatalogChange, CatalogLocks, Fencing, FullScans, InFlight, InnerReads, Level, Loader,
     Mark, ReadSet, Recorder, Scan, Transaction, UndoTask, WatchedReads, WriteBatch, concurrent_change, is_conflict,
 };
-pub use transaction::{DeferredRow, outcome_unknown, retired_storage};
+pub use transaction::{DeferredRow, await_table_writers, outcome_unknown, retired_storage};
 
 use self::{
     liveness::Liveness,
@@ -181,9 +181,9 @@ impl Kv {
     /// table that has lost its only replica does not block changes of other tables.
     pub fn tablets_for_change(&self, table: Option<TableId>, catalog: &Catalog) -> BTreeSet<TabletId> {
         let topology = self.router().topology();
-        let keyspace = table.and_then(|table| catalog.keyspace(catalog.table(table)?.keyspace));
-        let own =
-            keyspace.into_iter().flat_map(|keyspace| keyspace.tablets()).map(|(tablet, _)| topology.pool_of(tablet));
+        let table = table.and_then(|table| catalog.table(table));
+        let tablets = table.into_iter().flat_map(|table| crate::catalog::index_keyspace::tablets_of(catalog, table));
+        let own = tablets.map(|tablet| topology.pool_of(tablet));
         // Multi-leader replicas know no table locks, and some of them may be down.
         let pools: BTreeSet<Pool> =
             own.filter(|pool| pool.mode != crate::cluster::Mode::Multi).chain([Pool::default()]).collect();

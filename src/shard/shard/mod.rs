@@ -8,6 +8,7 @@
 //!
 //! Start with [`Shard::open`].
 
+mod demand;
 mod dispatch;
 mod listeners;
 #[cfg(test)]
@@ -16,6 +17,8 @@ mod local;
 #[cfg(test)]
 mod lock_tests;
 mod monitor;
+mod partition_size;
+mod pauses;
 mod server;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -319,6 +319,8 @@ impl Tablet {
         let reply = match request {
             TabletRequest::GetOwnership(_) => {
                 transactions.ownership(&ReadView::at(Timestamp::MAX)).await.map(|ownership| {
+                    // Every change of the row begins here, and may drop its earlier periods.
+                    transactions.confirm_places();
                     TabletReply::GetOwnership((ownership.as_deref().cloned(), transactions.sequencer().last()))
                 })
             }

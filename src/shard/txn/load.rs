@@ -209,14 +209,16 @@ impl Transactions {
         if journal.is_replicated() && !journal.takes_sstables() && !has_begun {
             return self.write_pack(writer, &pack).await;
         }
-        while let Some(closed) = self.check_places_of(pack.iter().map(|entry| entry.key), snapshot)? {
-            self.check_leads()?;
-            closed.wait().await;
-        }
         self.0.lsm.throttle().await;
         if self.is_worth_a_table(transaction, pack.bytes()) {
             // What the transaction wrote before comes before it in the tree as well.
             self.spill(transaction).await.map_err(Failure::interrupted)?;
+        }
+        // After the last wait, so that `confirm_places` cannot overlook a pack that was checked before a move.
+        self.demand().count_writes(pack.iter().map(|entry| entry.key));
+        while let Some(closed) = self.check_places_of(pack.iter().map(|entry| entry.key), snapshot)? {
+            self.check_leads()?;
+            closed.wait().await;
         }
         self.take_pack(writer, pack)?;
         // The next leader may inherit the pack from here on, so the call must not be sent again.

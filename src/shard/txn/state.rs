@@ -40,7 +40,8 @@ use std::{
 pub struct Open {
     /// That of the running statement: it may move from one to the next.
     pub snapshot: Timestamp,
-    /// That of the first statement that wrote here, or the time of the ownership row if that statement had none.
+    /// That of the first statement that wrote here, or the time of the ownership row if that statement had none. It advances
+    /// with [`Transactions::confirm_places`](super::Transactions::confirm_places).
     pub first_snapshot: Timestamp,
     /// Statements before this one are over: what is still under way for them was rolled back and has no effect any more.
     pub first_alive: u32,
@@ -347,6 +348,7 @@ pub(super) struct Counters {
     pub deadlocks: Cell<u64>,
     /// The memory of bulk loads that are not installed yet, right now.
     pub load_bytes: Rc<Cell<usize>>,
+    pub demand: super::Demand,
 }
 
 impl Counters {

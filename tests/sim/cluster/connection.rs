@@ -73,7 +73,10 @@ impl Connection {
     /// Connects to a core; `None` when nobody listens.
     pub fn open(client: &Env, machine: &Machine, core: u16) -> Option<Connection> {
         let door = machine.door(core)?;
-        let startup = Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() };
+        // Only a session with an address gets the defaults of its database.
+        let is_scalable = door.coordinator.shard().catalog().database("distdb").is_some_and(|it| it.is_scalable);
+        let remote = if is_scalable { "client".into() } else { String::new() };
+        let startup = Startup { user: "distdb".into(), database: "distdb".into(), remote, ..Startup::default() };
         let session = door.coordinator.open_session(startup).ok()?;
         let to = format!("n{}.{core}", machine.id);
         Some(Connection { client: client.clone(), door, session: Rc::new(RefCell::new(Some(session))), to })

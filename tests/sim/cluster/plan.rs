@@ -23,6 +23,8 @@ pub struct Plan {
     pub grows_without_flush: bool,
     /// How the tables are partitioned.
     pub tables: Tables,
+    /// The database has the defaults `scalable`, and a further client converts tables and indexes.
+    pub is_scalable: bool,
     /// Their partitions are split, merged and rebalanced meanwhile.
     pub repartitions: bool,
     /// With that, moves, splits and merges are also cancelled.
@@ -38,6 +40,8 @@ pub struct Plan {
     pub leader_tables: bool,
     /// Tables change their replication modes and factors.
     pub changes_replication: bool,
+    /// Further clients use indexes with their own partitions.
+    pub global_indexes: bool,
     /// Further clients, which run serializable transactions.
     pub serializable_clients: u64,
     /// Further clients, which keep transactions open for seconds.
@@ -104,6 +108,7 @@ impl Plan {
             restarts: Vec::new(),
             grows_without_flush: false,
             tables: Plan::tables(seed),
+            is_scalable: false,
             repartitions: seed >= 1000 && !Random::new(seed, 14).one_in(4),
             cancels_jobs: false,
             clients,
@@ -114,6 +119,7 @@ impl Plan {
             families: (seed >= 1000 && Random::new(seed, 50).one_in(5)).then_some(Enforcement::ForeignKeys),
             leader_tables: seed >= 1000 && Random::new(seed, 72).one_in(5),
             changes_replication: false,
+            global_indexes: seed >= 1000 && Random::new(seed, 164).one_in(6),
             ledger_clients: 0,
             counter_clients: if has_hot_rows { 4 } else { 0 },
             migration_clients: if seed >= 1000 && Random::new(seed, 81).one_in(8) { 3 } else { 0 },
@@ -133,7 +139,21 @@ impl Plan {
             adjust,
             log,
         };
-        if seed < Plan::SMALL_FROM { plan } else { plan.small(random) }.growing().at_limits()
+        if seed < Plan::SMALL_FROM { plan } else { plan.small(random) }.growing().at_limits().sometimes_scalable()
+    }
+
+    /// Every fifth run, but for the lowest seeds of both sizes. No seed that was kept before there were such runs has these last digits.
+    fn sometimes_scalable(self) -> Plan {
+        if self.seed % Plan::SMALL_FROM < 1000 || ![2, 9].contains(&(self.seed % 10)) {
+            return self;
+        }
+        let settings = Settings {
+            auto_split_bytes: Some(256),
+            auto_split_ops: Some(10),
+            hot_spot_interval: Some(1),
+            ..self.settings
+        };
+        Plan { is_scalable: true, tables: Tables::Default, settings, ..self }
     }
 
     /// Every third run has tiny limits and long transactions, but for the lowest seeds. Half of these have a partition that outlasts

@@ -38,6 +38,8 @@ pub(super) fn plan(seed: u64) -> Plan {
         ledger_clients: 0,
         migration_clients: 0,
         leader_tables: false,
+        global_indexes: false,
+        is_scalable: false,
         ..Plan::of(seed)
     }
 }

@@ -4,6 +4,7 @@
 use super::{
     Admitted,
     conditions::{has_no_obstacle, is_ready, is_settled},
+    hold::try_hold_ahead,
 };
 use crate::{
     catalog::Catalog,
@@ -35,7 +36,8 @@ fn has_batch_reads(connection: &Connection) -> bool {
 
 /// What [`admit`](super::admit) would give for a statement that shares the clock of the running one, if that takes no wait.
 pub fn admit_ahead(connection: &mut Connection, plan: &CachedPlan) -> Option<Admitted> {
-    let statement = plan.cached(connection).filter(|it| has_no_obstacle(connection, it))?;
+    let statement =
+        plan.cached(connection).filter(|it| has_no_obstacle(connection, it) && try_hold_ahead(connection, plan, it))?;
     connection.note_plan(&statement);
     Some(Admitted(statement))
 }

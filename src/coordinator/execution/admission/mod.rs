@@ -1,4 +1,4 @@
-//! The one way into a statement. [`admit`] sets the order: plan, privileges, clock, snapshot.
+//! The one way into a statement. [`admit`] sets the order: plan, privileges, clock, hold, snapshot.
 //!
 //! Sessions, cursors, routines and batches all call it, and every shortcut takes the [`Admitted`] that it returns. What it has
 //! established stays in the statement's [`Admission`]. Code outside this module can only make that permit less.
@@ -7,6 +7,7 @@ pub mod ahead;
 pub mod clock;
 mod conditions;
 pub(super) mod followers;
+mod hold;
 
 use super::{
     Execution, multi,
@@ -174,10 +175,13 @@ pub async fn admit(
     let admission = &mut execution.state.admission;
     admission.ends_transaction = entry.is_last && !execution.connection.is_in_block();
     (admission.skips_oracle, admission.reads_followers, admission.closed) = (false, false, None);
-    let statement = match unchanged_plan(execution, plan, entry.clock) {
+    let mut statement = match unchanged_plan(execution, plan, entry.clock) {
         Some(statement) => statement,
         None => current_plan(execution, plan, values, entry).await?,
     };
+    if execution.state.depth == 0 && !hold::try_hold(execution.connection, plan, &statement) {
+        statement = boxed(plan_after_pause(execution, (plan, statement), values, entry)).await?;
+    }
     // ANALYZE opens the transaction itself, and may then start it over after a failover.
     if !entry.is_last
         && !matches!(statement.body, Body::Utility(Utility::Empty | Utility::Analyze { .. } | Utility::Vacuum { .. }))
@@ -186,6 +190,24 @@ pub async fn admit(
         execution.connection.open_transaction();
     }
     Ok(Admitted(statement))
+}
+
+/// Waits while a job switches a table of the statement. Gives a plan for the tables as they are then, and holds them.
+async fn plan_after_pause(
+    execution: &mut Execution<'_>,
+    (plan, mut statement): (&CachedPlan, Arc<Statement>),
+    values: &[Value],
+    entry: Entry,
+) -> Result<Arc<Statement>> {
+    loop {
+        hold::wait(execution.connection, plan, &statement).await?;
+        let admission = &mut execution.state.admission;
+        (admission.skips_oracle, admission.reads_followers, admission.closed) = (false, false, None);
+        statement = current_plan(execution, plan, values, entry).await?;
+        if hold::try_hold(execution.connection, plan, &statement) {
+            return Ok(statement);
+        }
+    }
 }
 
 /// The plan, with the clock and the catalog brought up to date.

@@ -131,6 +131,8 @@ pub(crate) struct QueryVisibility {
     transaction: Option<TransactionId>,
     command: Option<u32>,
     made: Made,
+    /// Keeps its tables where they are while it waits in a portal.
+    pub tables: Option<Rc<crate::coordinator::state::holds::CursorHold>>,
 }
 
 impl QueryVisibility {
@@ -141,6 +143,7 @@ impl QueryVisibility {
             transaction: open.map(|open| open.kv.id()),
             command: execution.state.visibility.command,
             made: open.map(|open| open.made.clone()).unwrap_or_default(),
+            tables: None,
         }
     }
 

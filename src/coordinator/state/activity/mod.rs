@@ -7,7 +7,7 @@ pub mod cluster_activity;
 pub mod live;
 pub mod statements;
 
-use super::settings::Settings;
+use super::{holds::Holds, settings::Settings};
 use crate::{
     base::{
         hash::HashMap,
@@ -83,6 +83,7 @@ pub struct SessionActivity {
     took: Cell<Duration>,
     is_active: Cell<bool>,
     has_failed: Cell<bool>,
+    pub holds: Holds,
 }
 
 impl SessionActivity {
@@ -95,6 +96,7 @@ impl SessionActivity {
     #[inline]
     pub fn end_transaction(&self, committed: bool) {
         self.transaction.set(None);
+        self.holds.end_transaction();
         self.has_failed.set(false);
         self.count_transaction(committed);
     }
@@ -123,6 +125,7 @@ impl SessionActivity {
         if let Some(statement) = &*self.statement.borrow() {
             statement.entry.count(ms, rows);
         }
+        self.release_tables();
         self.took.set(took);
         self.is_active.set(false);
         self.has_failed.set(false);
@@ -137,15 +140,34 @@ impl SessionActivity {
 
     /// The statement waits for its client to ask for more rows.
     pub fn pause(&self) {
+        self.release_tables();
         self.is_active.set(false);
     }
 
     /// The statement has failed, and an implicit transaction is rolled back.
     pub fn fail(&self) {
+        self.release_tables();
         if self.is_active.replace(false) && !self.has_used_transaction.replace(true) {
             self.count_transaction(false);
         }
         self.has_failed.set(self.transaction.get().is_some());
+    }
+
+    /// Ends the holds of the running statement, but for those that its transaction keeps.
+    #[inline]
+    pub fn release_tables(&self) {
+        self.holds.end_statement(self.transaction.get().is_some(), self.began.get());
+    }
+
+    /// The open transaction.
+    pub fn transaction(&self) -> Option<TransactionId> {
+        self.transaction.get().map(|(id, _)| id)
+    }
+
+    /// When the running or the last statement began, on the core's clock.
+    #[inline]
+    pub fn began(&self) -> Duration {
+        self.began.get()
     }
 
     /// Shows the present `application_name`.
@@ -240,6 +262,7 @@ impl Activity {
             took: Cell::default(),
             is_active: Cell::new(false),
             has_failed: Cell::new(false),
+            holds: Holds::default(),
         })
     }
 

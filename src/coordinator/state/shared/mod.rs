@@ -7,6 +7,7 @@ use super::{
     access::{audit::AuditEvent, node_access::NodeAccess},
     activity::{Activity, Client, SessionActivity, cluster_activity, live::Live},
     cancel::{Cancel, Reason},
+    pauses::{self, Pauses},
 };
 use crate::{
     base::{
@@ -113,6 +114,7 @@ pub struct Core {
     pub live: Rc<Live>,
     /// A tablet that this core has closed a partition of, to hand it over.
     pub closing: Cell<Option<TabletId>>,
+    pub pauses: Pauses,
     /// Sessions that clients may have on this core, if it serves PostgreSQL's protocol.
     pub sessions_max: Cell<Option<usize>>,
     /// The port at which it does, or 0.
@@ -147,6 +149,7 @@ impl Core {
             system_rows: RefCell::default(),
             live: Rc::default(),
             closing: Cell::default(),
+            pauses: Pauses::default(),
             sessions_max: Cell::new(None),
             pg_port: Cell::new(0),
             access: RefCell::default(),
@@ -159,6 +162,10 @@ impl Core {
         let observer = Rc::downgrade(&core);
         core.shard.on_activity(Rc::new(move |request| {
             observer.upgrade().map(|core| cluster_activity::answer(&core, request)).unwrap_or_default()
+        }));
+        let paused = Rc::downgrade(&core);
+        core.shard.on_pause(Rc::new(move |request| {
+            paused.upgrade().map(|core| pauses::answer(&core, request)).unwrap_or_default()
         }));
         let (reporter, began) = (Rc::downgrade(&core), core.shard.env().now());
         core.shard.on_metrics(Rc::new(move || {

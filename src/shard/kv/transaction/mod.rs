@@ -49,7 +49,7 @@ pub use retire::retired_storage;
 pub use scan::Scan;
 pub(super) use second_phase::Unconfirmed;
 pub use serializable::Recorder;
-pub use table_lock::Fencing;
+pub use table_lock::{Fencing, await_table_writers};
 pub use undo_task::UndoTask;
 pub use write::WriteBatch;
 

@@ -18,6 +18,7 @@ use crate::{
     catalog::Catalog,
     error::{Effect, Error, Result},
     kv::Kv,
+    rpc::calls,
 };
 use futures_lite::future;
 use std::{
@@ -188,6 +189,21 @@ pub(super) async fn acquire(
         }
     }
     taken
+}
+
+/// Waits for the end of the transactions that have written to a table or locked its rows. It keeps nobody out.
+pub async fn await_table_writers(kv: &Kv, table: TableId) -> Result<()> {
+    if !kv.router().is_enabled(Feature::ObjectLocks) {
+        return Ok(());
+    }
+    let (mut waiter, tablets) = (Transaction::begin(kv), kv.tablets_for_change(Some(table), &kv.router().catalog()));
+    // So that the requests are withdrawn if this future is dropped.
+    waiter.table_locks.locks.insert(table, TableLock::default());
+    waiter.table_locks.tablets.extend(&tablets);
+    let request = || calls::AwaitWriters { table, transaction: waiter.id, spares_key_share: false };
+    super::all(tablets.iter().map(|&tablet| kv.router().call(tablet, request())).collect()).await?;
+    waiter.table_locks.remove(table);
+    Ok(())
 }
 
 /// Makes sure that nobody has written to the tables that a transaction changes since it locked them. A tablet that has

@@ -36,6 +36,48 @@ pub struct ActivityReport {
     #[prost(int64, tag = "7")]
     pub statements_reset: i64,
 }
+/// Asks which READ COMMITTED sessions hold the tables that a job is about to switch (src/coordinator/jobs/pause.rs).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PauseRequest {
+    /// A request with the id of a pause in effect renews its lease.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The table that is converted, or 0 for a move.
+    #[prost(uint32, tag = "2")]
+    pub table: u32,
+    /// The keyspace whose rows move.
+    #[prost(uint32, tag = "3")]
+    pub keyspace: u32,
+    /// The transactions with writes or locks among those rows, in ascending order.
+    #[prost(uint64, repeated, tag = "4")]
+    pub writers: ::prost::alloc::vec::Vec<u64>,
+    /// Begins the pause, unless it is in effect.
+    #[prost(bool, tag = "5")]
+    pub begins: bool,
+    /// Unless it is 0: ends the pause. Snapshots from this timestamp on see the switch.
+    #[prost(uint64, tag = "6")]
+    pub ends_at: u64,
+    /// The core answers for itself, and not for its node.
+    #[prost(bool, tag = "7")]
+    pub is_relayed: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PauseReport {
+    /// The process id of the session that has held the tables longest, or 0.
+    #[prost(int32, tag = "1")]
+    pub holder: i32,
+    #[prost(uint64, tag = "2")]
+    pub held_micros: u64,
+    /// The transactions that count as no holders because they are not among the writers.
+    #[prost(uint64, repeated, tag = "3")]
+    pub bystanders: ::prost::alloc::vec::Vec<u64>,
+    /// How long a session has waited for this pause.
+    #[prost(uint64, tag = "4")]
+    pub waited_micros: u64,
+    /// How long sessions should run before the next pause.
+    #[prost(uint64, tag = "5")]
+    pub rest_micros: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SessionReport {
     #[prost(int32, tag = "1")]

@@ -5,8 +5,24 @@
 mod generated;
 
 pub use generated::{
-    ActivityReport, ActivityRequest, DatabaseReport, ScanReport, SessionReport, StatementReport, WriteReport,
+    ActivityReport, ActivityRequest, DatabaseReport, PauseReport, PauseRequest, ScanReport, SessionReport,
+    StatementReport, WriteReport,
 };
+
+impl PauseReport {
+    /// Counts a session that has held the tables for some time.
+    pub fn add_holder(&mut self, process_id: i32, micros: u64) {
+        (self.held_micros, self.holder) = (self.held_micros, self.holder).max((micros, process_id));
+    }
+
+    /// Adds the report of other cores.
+    pub fn add(&mut self, other: PauseReport) {
+        self.add_holder(other.holder, other.held_micros);
+        self.bystanders.extend(other.bystanders);
+        self.waited_micros = self.waited_micros.max(other.waited_micros);
+        self.rest_micros = self.rest_micros.max(other.rest_micros);
+    }
+}
 
 impl SessionReport {
     /// Its state, in the words of `pg_stat_activity`.

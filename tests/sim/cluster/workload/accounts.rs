@@ -44,7 +44,7 @@ impl Accounts {
         let (from, amount) = (client.random.below(ACCOUNTS as u64) as i64, 1 + client.random.below(20));
         let to = (from + 1 + client.random.below(ACCOUNTS as u64 - 1) as i64) % ACCOUNTS;
         let statements = [
-            "BEGIN".into(),
+            "BEGIN ISOLATION LEVEL REPEATABLE READ".into(),
             format!("UPDATE accounts SET balance = balance - {amount} WHERE id = {from}"),
             format!("UPDATE accounts SET balance = balance + {amount} WHERE id = {to}"),
             format!("INSERT INTO receipts VALUES ({transfer}, {from}, {to}, {amount})"),
@@ -101,7 +101,7 @@ impl Accounts {
 async fn audit(client: &mut Client, trace: &Trace) {
     let mut sum = 0;
     for account in 0..ACCOUNTS {
-        let begin = if account == 0 { "BEGIN; " } else { "" };
+        let begin = if account == 0 { "BEGIN ISOLATION LEVEL REPEATABLE READ; " } else { "" };
         match client.run(&format!("{begin}SELECT balance FROM accounts WHERE id = {account}")).await {
             Ok((rows, _)) => sum += rows.first().map_or(0, |row| number(row, 0)),
             Err(_) => return client.disconnect(),

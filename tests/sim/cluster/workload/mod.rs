@@ -10,8 +10,10 @@
 //! - `conversions`, in some runs: a table that changes its replication mode keeps all acknowledged writes.
 //! - `counters`, in some runs: hot rows; no increment is lost or applied twice, and no reply tells of a value that is lost.
 //! - `families`, in some runs: parents that are deleted while they get children; no row is left without its parent.
+//! - `labels`, in some runs: indexes with their own partitions give the rows of their table in every snapshot.
 //! - `ledgers`, in some runs: transactions that stay open for seconds and fire a trigger; each is there whole or not at all.
 //! - `migrations`, in some runs: concurrent schema changes; no name or oid is used twice, and no dependency dangles.
+//! - `placement`, in some runs: tables place themselves, and are converted meanwhile.
 //! - `shifts`, in some runs: serializable transactions that would break a rule under write skew or a phantom.
 //! - `failovers`, in some runs: leader-follower tables, whose acknowledged rows are kept or listed.
 //! - `multi`, in some runs: multi-leader tables of each conflict mode, which must converge.
@@ -28,11 +30,13 @@ mod events;
 pub(super) mod failovers;
 mod families;
 mod generations;
+pub(crate) mod labels;
 mod late;
 pub(crate) mod ledgers;
 mod lists;
 pub(super) mod migrations;
 mod multi;
+pub(super) mod placement;
 mod real_time;
 mod registers;
 mod schema;

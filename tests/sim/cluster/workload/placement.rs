@@ -1,0 +1,39 @@
+//! With the defaults `scalable`: tables change their partitioning, and indexes their placement. The other workloads check the rows.
+
+use super::{super::client::Client, Workload};
+use distdb::{catalog::Preset, env::TaskClass};
+use std::{rc::Rc, time::Duration};
+
+/// Does what `--defaults scalable` does at the first start.
+pub async fn choose_defaults(mut client: Client) {
+    loop {
+        if let Some(door) = client.any_door() {
+            let coordinator = door.coordinator.clone();
+            let choosing = async move { coordinator.settle_defaults(Preset::Scalable, false).await };
+            if let Some(Ok(())) = door.env.spawn(TaskClass::Query, choosing).await {
+                return;
+            }
+        }
+        client.env.sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// The life of the client that converts them. Many of its statements are refused, as for an index that was dropped.
+pub async fn convert(workload: Rc<Workload>, mut client: Client) {
+    while !workload.stopped.get() {
+        client.env.sleep(Duration::from_millis(client.random.below(1500))).await;
+        let mut one_of = |choices: &[&'static str]| choices[client.random.below(choices.len() as u64) as usize];
+        let (what, statement) = match one_of(&["index", "index", "index", "accounts", "receipts", "events"]) {
+            "index" => {
+                let (number, placement) = (one_of(&["0", "1"]), one_of(&["global", "global", "local"]));
+                ("placements set", format!("ALTER INDEX events_by_kind_{number} SET (placement = '{placement}')"))
+            }
+            table => {
+                let partitioning = one_of(&["hash", "auto"]);
+                ("partitionings set", format!("ALTER TABLE {table} SET (partitioning = '{partitioning}')"))
+            }
+        };
+        let is_done = client.run(&statement).await.is_ok();
+        workload.trace.count(what, is_done.into());
+    }
+}
