@@ -1,11 +1,12 @@
 //! Runs the sqllogictest files in `tests/sql` on one node and on a cluster, each file in a database of its own.
 //!
 //! The expected values are PostgreSQL 15's, except in records marked `skipif postgres`, or where a file names another
-//! release. A first line `# database: OPTIONS` gives the options of CREATE DATABASE.
+//! release. A first line `# database: OPTIONS` gives the options of CREATE DATABASE. `skipif scalable` marks a record that needs hash tables.
 
 use crate::{
     cluster::{NODES, Plan},
     harness::{Folder, Node},
+    membership::distdb,
 };
 use postgres::{Client, NoTls, SimpleQueryMessage};
 use sqllogictest::{DB, DBOutput, DefaultColumnType, Runner};
@@ -77,9 +78,19 @@ fn files() -> Vec<PathBuf> {
 
 /// The first failure of each file. A file's connections go to the nodes in turn.
 fn failures(nodes: &[Node], files: &[PathBuf], shortcuts: &str) -> Vec<String> {
+    failures_with(nodes, files, shortcuts, false)
+}
+
+fn failures_with(nodes: &[Node], files: &[PathBuf], shortcuts: &str, is_scalable: bool) -> Vec<String> {
     let run = |(number, file): (usize, &PathBuf)| {
         let text = fs::read_to_string(file).unwrap();
         let options = text.lines().next().and_then(|line| line.strip_prefix("# database:")).unwrap_or_default();
+        let options = match options {
+            // The expected values are those of this locale.
+            "" if is_scalable => "LOCALE 'C'".to_owned(),
+            _ if is_scalable => options.replace("DEFAULTS postgres", "DEFAULTS scalable"),
+            _ => options.to_owned(),
+        };
         nodes[0].connect().batch_execute(&format!("CREATE DATABASE script_{number} {options}")).unwrap();
         let mut ports = nodes.iter().map(|node| node.pg_port).cycle().skip(number);
         let connect = || {
@@ -88,7 +99,11 @@ fn failures(nodes: &[Node], files: &[PathBuf], shortcuts: &str) -> Vec<String> {
             let settings = format!("{settings} options='-c distdb.shortcuts={shortcuts}'");
             std::future::ready(Client::connect(&settings, NoTls).map(Connection).map_err(Failure))
         };
-        Runner::new(connect).run_file(file).err().map(|error| error.display(false).to_string())
+        let mut runner = Runner::new(connect);
+        if is_scalable {
+            runner.add_label("scalable");
+        }
+        runner.run_file(file).err().map(|error| error.display(false).to_string())
     };
     files.iter().enumerate().filter_map(run).collect()
 }
@@ -114,6 +129,32 @@ fn on_a_cluster() {
     let nodes: Vec<Node> = starting.into_iter().map(|node| node.join().unwrap()).collect();
     let failures = failures(&nodes, &files(), "on");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+const SCALABLE: &[&str] = &["--memory", "512MiB", "--defaults", "scalable"];
+
+/// Runs the files while their tables split and move, except those that test the defaults `distdb`.
+fn run_with_tiny_splits(nodes: &[Node]) {
+    for [name, value] in [["auto-split-bytes", "1KiB"], ["hot-spot-interval", "1"]] {
+        distdb(&nodes[0], &["setting", "set", name, value]).unwrap();
+    }
+    let mut files = files();
+    files.retain(|file| !file.ends_with("row_identity_keys.slt") && !file.ends_with("database_locale.slt"));
+    let failures = failures_with(nodes, &files, "on", true);
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn scalable_on_one_node() {
+    let folder = Folder::new();
+    run_with_tiny_splits(&[folder.start_with(SCALABLE).unwrap()]);
+}
+
+#[test]
+fn scalable_on_a_cluster() {
+    let plan = Plan { flags: SCALABLE, ..Plan::new() };
+    let starting: Vec<_> = (0..NODES).map(|number| plan.start(number)).collect();
+    run_with_tiny_splits(&Vec::from_iter(starting.into_iter().map(|node| node.join().unwrap())));
 }
 
 #[test]
