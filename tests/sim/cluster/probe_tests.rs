@@ -263,12 +263,12 @@ fn stale_results(adjust: Adjust) -> u32 {
         create(&meter, RANGES, GLOBAL).await;
         split_indexes(&meter).await;
         let faults =
-            NetworkFaults { delayed: 20_000, delay_max: Duration::from_millis(15), ..NetworkFaults::default() };
+            NetworkFaults { delayed: 200_000, delay_max: Duration::from_millis(15), ..NetworkFaults::default() };
         meter.scenario.machines.simulation.set_network_faults(faults);
         let (mut writer, mut reader) = (open(&meter, 0).await, open(&meter, 2).await);
-        for near in 0..80 {
+        for near in (0..80).step_by(2) {
             let row = 5 * near + near % 5;
-            let change = if near % 4 == 0 { "DELETE FROM t" } else { "UPDATE t SET v = 1" };
+            let change = if near % 8 == 0 { "DELETE FROM t" } else { "UPDATE t SET v = 1" };
             ask(&mut writer, &format!("{change} WHERE a = {} AND b = {}", row / 10, row % 10)).await.unwrap();
             let (rows, _) =
                 run_script(&mut reader, &format!("SELECT v AS v{near} FROM t WHERE near = {near}")).await.unwrap();

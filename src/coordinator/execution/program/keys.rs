@@ -206,13 +206,9 @@ pub(super) async fn get_many(run: &Run<'_>, table: &Table, keys: &[(TabletId, Ve
     };
     let ignores_newer = run.shard.transactions().is_broken(Broken::IgnoresNewerRows);
     if matches!(run.mode, Mode::Latest { .. }) {
-        for (place, fetched) in
-            boxed(reads::fetch(run.shard.kv(), batch_view(&view, true), keys)).await.into_iter().enumerate()
-        {
-            keep(
-                place,
-                fetched.filter(|it| it.changed <= view.snapshot || ignores_newer).ok_or(Stop::Declined)?.value,
-            )?;
+        let fetched = boxed(reads::fetch(run.shard.kv(), batch_view(&view, !ignores_newer), keys)).await;
+        for (place, fetched) in fetched.into_iter().enumerate() {
+            keep(place, fetched.filter(|it| it.changed <= view.snapshot).ok_or(Stop::Declined)?.value)?;
         }
         return Ok(values);
     }
