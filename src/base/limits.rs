@@ -243,6 +243,10 @@ pub const PARTITIONS_PER_KEYSPACE_MAX: usize = 65_536;
 /// The default and the least value of the setting `split-bytes`.
 pub const SPLIT_BYTES: u64 = 1 << 30;
 pub const SPLIT_BYTES_MIN: u64 = 1 << 20;
+/// The default and the least value of `auto_split_bytes`, and the default of `auto_split_ops`.
+pub const AUTO_SPLIT_BYTES: u64 = 8 << 20;
+pub const AUTO_SPLIT_BYTES_MIN: u64 = 256;
+pub const AUTO_SPLIT_OPS: u64 = 10_000;
 /// The default of the setting `op-log-bytes`: what a core keeps for multi-leader replicas that are behind.
 pub const OP_LOG_BYTES: u64 = 1 << 30;
 /// The default of the setting `anti-entropy-interval`.

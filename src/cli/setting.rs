@@ -4,10 +4,11 @@ use super::{door::Door, http, show, table};
 use crate::{
     Error, Result,
     base::{
-        limits::{ANTI_ENTROPY_SECONDS, OP_LOG_BYTES, SCRUB_BYTES_PER_SECOND, SPLIT_BYTES},
+        limits::{
+            ANTI_ENTROPY_SECONDS, AUTO_SPLIT_BYTES, AUTO_SPLIT_OPS, OP_LOG_BYTES, SCRUB_BYTES_PER_SECOND, SPLIT_BYTES,
+        },
         sqlstate::SqlState,
     },
-    cluster::Settings,
     config,
 };
 use clap::{Args, Subcommand, ValueEnum};
@@ -144,11 +145,9 @@ impl Name {
     fn line(self, settings: &Value) -> String {
         let value = match (self, settings[self.key()].as_u64()) {
             (Name::SplitBytes, bytes) => HumanBytes(bytes.unwrap_or(SPLIT_BYTES)).to_string(),
-            (Name::AutoSplitBytes, bytes) => {
-                HumanBytes(bytes.unwrap_or(Settings::default().auto_split_bytes())).to_string()
-            }
+            (Name::AutoSplitBytes, bytes) => HumanBytes(bytes.unwrap_or(AUTO_SPLIT_BYTES)).to_string(),
             (Name::AutoSplitOps, Some(0)) => "off".into(),
-            (Name::AutoSplitOps, ops) => format!("{}/s", ops.unwrap_or(Settings::default().auto_split_ops())),
+            (Name::AutoSplitOps, ops) => format!("{}/s", ops.unwrap_or(AUTO_SPLIT_OPS)),
             (Name::OpLogBytes, bytes) => HumanBytes(bytes.unwrap_or(OP_LOG_BYTES)).to_string(),
             (Name::DiskReserve, Some(bytes)) => HumanBytes(bytes).to_string(),
             (Name::DiskReserve, None) => "128 MiB per core, at most a quarter of the disk".into(),

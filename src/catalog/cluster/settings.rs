@@ -4,8 +4,9 @@
 use crate::{
     base::{
         limits::{
-            ANTI_ENTROPY_SECONDS, OP_LOG_BYTES, REPLACE_AFTER_SECONDS, SCRUB_BYTES_PER_SECOND, SPLIT_BYTES,
-            SPLIT_BYTES_MIN, TABLETS_PER_CORE, TRANSFER_BYTES_PER_SECOND_MIN,
+            ANTI_ENTROPY_SECONDS, AUTO_SPLIT_BYTES, AUTO_SPLIT_BYTES_MIN, AUTO_SPLIT_OPS, OP_LOG_BYTES,
+            REPLACE_AFTER_SECONDS, SCRUB_BYTES_PER_SECOND, SPLIT_BYTES, SPLIT_BYTES_MIN, TABLETS_PER_CORE,
+            TRANSFER_BYTES_PER_SECOND_MIN,
         },
         sqlstate::SqlState,
     },
@@ -15,11 +16,6 @@ use serde::{Deserialize, Serialize};
 
 /// What `hot_spot_interval` may be.
 const HOT_SPOT_INTERVAL_SECONDS: std::ops::RangeInclusive<u64> = 1..=86_400;
-
-/// The default and the least value of `auto_split_bytes`, and the default of `auto_split_ops`.
-const AUTO_SPLIT_BYTES: u64 = 8 << 20;
-const AUTO_SPLIT_BYTES_MIN: u64 = 256;
-const AUTO_SPLIT_OPS: u64 = 10_000;
 
 /// The default reserve has room for a log segment, a flush and the rewrite of an SSTable on each core.
 const DISK_RESERVE_BYTES_PER_CORE: u64 = 128 << 20;

@@ -102,8 +102,8 @@ fn add_load(catalog: &Catalog, interval: &Interval, with_samples: bool, partitio
     }
 }
 
-/// Handles `FindPieces`. There are none if this core does not lead a partition with these bounds.
-pub(super) async fn find_pieces(shard: &Shard, request: CutRequest) -> Result<Pieces> {
+/// Handles `FindPieces`. There are none if this core has not measured a partition with these bounds.
+pub(super) async fn find_pieces(shard: &Shard, sizes: &Sizes, request: CutRequest) -> Result<Pieces> {
     let (catalog, count) = (shard.catalog(), request.pieces.clamp(1, PIECES_MAX) as usize);
     let range = catalog.keyspace(KeyspaceId(request.keyspace)).filter(|it| it.is_auto()).and_then(|keyspace| {
         let (table, pid) = (tables_in(&catalog, keyspace.id).next()?, keyspace.pid_at(&request.start));
@@ -111,6 +111,8 @@ pub(super) async fn find_pieces(shard: &Shard, request: CutRequest) -> Result<Pi
             keyspace.partitions()[pid].start[..] == request.start[..] && keyspace.end_of(pid) == request.end.as_deref();
         range_led_here(shard, table, keyspace, pid).filter(|_| is_same)
     });
-    let Some(range) = range else { return Ok(Pieces::default()) };
-    Ok(Pieces { pieces: even_pieces(&range.sample(count).await?, count) })
+    let Some((size, range)) = range.and_then(|range| Some((sizes.get(&range)?, range))) else {
+        return Ok(Pieces::default());
+    };
+    Ok(Pieces { pieces: even_pieces(&range.sample(size, count).await?, count) })
 }

@@ -11,13 +11,17 @@ use crate::{
     error::Result,
     txn::Transactions,
 };
-use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, ops::Bound, time::Duration};
 
 /// The estimate counts if a scan finds more live bytes than the first, or if it is above the second.
 const LIVE_BYTES_MAX: u64 = 32 << 20;
 const SCANNED_BYTES_MAX: u64 = 16 * LIVE_BYTES_MAX;
+/// It also counts after so long a scan: a core with a slow disk must still answer in time.
+const SCAN_MAX: Duration = Duration::from_secs(2);
 const KEYS_BETWEEN_YIELDS: u64 = 64;
 const SAMPLES_PER_PIECE: usize = 32;
+/// Each may cost the read of a block.
+const ESTIMATED_SAMPLES_MAX: usize = 4096;
 
 /// A drift by the first fraction causes a scan at once. One by the second does when the writes pause, or after [`RESCAN`].
 const LARGE_DRIFT_FRACTION: u64 = 2;
@@ -41,6 +45,7 @@ pub(super) struct Size {
     pub bytes: u64,
     /// It may have several keys.
     pub is_divisible: bool,
+    is_scanned: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -83,12 +88,14 @@ impl Sizes {
             let may_wait = !has_drifted(LARGE_DRIFT_FRACTION) && stored != last.stored && now < at + RESCAN;
             (is_current || may_wait).then_some(Measurement { stored, valid_for: state.filter(|_| is_current), ..last })
         });
-        let estimate = Size { bytes: stored, is_divisible: true };
+        let estimate = Size { bytes: stored, is_divisible: true, is_scanned: false };
         let new = match kept {
             Some(kept) => kept,
             None if range.is_loading() => Measurement { size: estimate, taken: None, stored, valid_for: None },
+            None if range.transactions.are_provisional_versions_changing() => return Ok(()),
             None => {
-                let size = range.live_size(stored).await?.unwrap_or(estimate);
+                let live = if stored <= SCANNED_BYTES_MAX { range.scan(|_, _| {}).await? } else { None };
+                let size = live.unwrap_or(estimate);
                 Measurement { size, taken: Some((now, stored)), stored, valid_for: state }
             }
         };
@@ -111,15 +118,11 @@ impl<'a> PartitionRange<'a> {
     }
 
     /// Enough ascending positions to cut it into so many pieces, each with the bytes that it stands for.
-    pub async fn sample(&self, pieces: usize) -> Result<Vec<WeightedPosition>> {
+    pub async fn sample(&self, size: Size, pieces: usize) -> Result<Vec<WeightedPosition>> {
         let (count, mut samples) = (pieces * SAMPLES_PER_PIECE, Vec::<WeightedPosition>::new());
         let weighted = |key: &[u8], weight: u64| {
             let position = self.keyspace.partitioner().position_of_key(self.table, key)?;
             Some(WeightedPosition { position: position.to_vec().into(), weight })
-        };
-        let Some(size) = self.live_size(self.stored_bytes().await?).await? else {
-            let keys = self.transactions.lsm().sample_keys(&self.keys.0, &self.keys.1, count).await?;
-            return Ok(keys.iter().filter_map(|sample| weighted(&sample.key, sample.bytes)).collect());
         };
         let step = size.bytes.div_ceil(count as u64);
         let add = |key: &[u8], bytes: u64| {
@@ -129,8 +132,12 @@ impl<'a> PartitionRange<'a> {
                 None => samples.extend(weighted(key, bytes)),
             }
         };
-        self.scan(add).await?;
-        Ok(samples)
+        if size.is_scanned && self.scan(add).await?.is_some() {
+            return Ok(samples);
+        }
+        let count = count.min(ESTIMATED_SAMPLES_MAX);
+        let keys = self.transactions.lsm().sample_keys(&self.keys.0, &self.keys.1, count).await?;
+        Ok(keys.iter().filter_map(|sample| weighted(&sample.key, sample.bytes)).collect())
     }
 
     fn is_loading(&self) -> bool {
@@ -141,31 +148,27 @@ impl<'a> PartitionRange<'a> {
         self.transactions.lsm().approximate_bytes(&self.keys.0, &self.keys.1).await
     }
 
-    /// `None` if it is too large to be scanned.
-    async fn live_size(&self, stored: u64) -> Result<Option<Size>> {
-        if stored > SCANNED_BYTES_MAX {
-            return Ok(None);
-        }
-        let mut keys = 0_u64;
-        let bytes = self.scan(|_, _| keys += 1).await?;
-        Ok((bytes <= LIVE_BYTES_MAX).then_some(Size { bytes, is_divisible: keys > 1 }))
-    }
-
-    /// Visits the live keys with their sizes until those exceed [`LIVE_BYTES_MAX`], and gives their sum.
-    async fn scan(&self, mut visit: impl FnMut(&[u8], u64)) -> Result<u64> {
-        let mut latest = self.transactions.lsm().latest(self.keys.0.clone(), Timestamp::MIN);
-        let (mut total, mut seen) = (0, 0_u64);
-        while total <= LIVE_BYTES_MAX && latest.next().await? && latest.key() < self.keys.1.as_slice() {
+    /// Visits the live keys with their sizes. `None` if it has given up.
+    async fn scan(&self, mut visit: impl FnMut(&[u8], u64)) -> Result<Option<Size>> {
+        let range = (self.keys.0.clone(), Bound::Excluded(self.keys.1.clone()));
+        let mut latest = self.transactions.lsm().latest_in(range, Timestamp::MIN);
+        let (until, mut total, mut keys) = (self.env.now() + SCAN_MAX, 0, 0_u64);
+        for seen in 1_u64.. {
+            if !latest.next().await? || latest.key() >= self.keys.1.as_slice() {
+                break;
+            }
             if let Some(value) = latest.value() {
                 let bytes = (latest.key().len() + value.len()) as u64;
                 visit(latest.key(), bytes);
-                total += bytes;
+                (total, keys) = (total + bytes, keys + 1);
             }
-            seen += 1;
-            if seen.is_multiple_of(KEYS_BETWEEN_YIELDS) {
+            let is_pause = seen.is_multiple_of(KEYS_BETWEEN_YIELDS);
+            if total > LIVE_BYTES_MAX || is_pause && self.env.now() > until {
+                return Ok(None);
+            } else if is_pause {
                 self.env.yield_if_needed().await;
             }
         }
-        Ok(total)
+        Ok(Some(Size { bytes: total, is_divisible: keys > 1, is_scanned: true }))
     }
 }

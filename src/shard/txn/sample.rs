@@ -25,10 +25,15 @@ impl Transactions {
         &self.0.statistics.demand
     }
 
-    /// Whether the tree may have versions of a storage whose transaction has not ended.
+    /// Whether an open transaction has put versions of a storage into the tree.
     pub(crate) fn has_provisional_versions(&self, storage: StorageId) -> bool {
+        self.0.state.borrow().open.values().any(|open| open.spilled_storages.contains(&storage))
+    }
+
+    /// Whether such versions of any storage are just being installed or committed.
+    pub(crate) fn are_provisional_versions_changing(&self) -> bool {
         let state = self.0.state.borrow();
-        state.open.values().any(|open| open.spilled_storages.contains(&storage) || open.installing_version().is_some())
+        state.open.values().any(|open| open.installing_version().is_some())
             || state.pending.any(|pending| pending.spilled).is_some()
     }
 

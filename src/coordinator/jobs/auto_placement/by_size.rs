@@ -4,7 +4,7 @@
 //! move makes the shares more even, so the changes end while the data stays the same.
 
 use super::{
-    ANSWER_MAX, Streaks,
+    Streaks,
     layout::{Layout, Part, PartitionKey},
 };
 use crate::{
@@ -19,7 +19,10 @@ use crate::{
     },
     rpc::calls,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
+
+/// A core may have to read thousands of blocks to find the pieces of a partition.
+const SAMPLING_MAX: Duration = Duration::from_secs(60);
 
 /// Neighbours are merged if together they were below this share of the split size for so many rounds.
 const MERGED_SHARE_MAX: f64 = 0.5;
@@ -135,7 +138,7 @@ impl Planner<'_> {
         });
         let asking = core.shard.router().call_seat(part.reporter, calls::FindPieces { request });
         // The next round asks again.
-        let Some(Ok(Proto(found))) = core.shard.env().timeout(ANSWER_MAX, asking).await else { return };
+        let Some(Ok(Proto(found))) = core.shard.env().timeout(SAMPLING_MAX, asking).await else { return };
         self.layout.cut(pid, &found.pieces);
         let new = pid + 1..pid + found.pieces.len();
         new.clone().for_each(|pid| self.lift(pid));

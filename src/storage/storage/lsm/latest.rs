@@ -35,7 +35,7 @@ impl Latest {
     pub(super) fn new(
         snapshot: Rc<Snapshot>,
         retention: Rc<Retention>,
-        from: Vec<u8>,
+        (from, end): (Vec<u8>, Bound<Vec<u8>>),
         since: Timestamp,
         reading: Reading,
     ) -> Latest {
@@ -50,7 +50,7 @@ impl Latest {
         });
         let version = Rc::new(Version::new(levels.collect(), Vec::new()));
         let narrowed = Snapshot::new(snapshot.active.clone(), snapshot.sealed.clone(), version);
-        let merge = merge_of(&narrowed, &(Bound::Included(from), Bound::Unbounded), true, reading, &Spare::default());
+        let merge = merge_of(&narrowed, &(Bound::Included(from), end), true, reading, &Spare::default());
         let view = View::at(Timestamp::MAX);
         let (timestamp, deleted) = (Timestamp::MIN, snapshot.deleted.clone());
         Latest {

@@ -378,9 +378,7 @@ impl Lsm {
 
     /// Walks over the newest versions from a key on, deleted ones too. Keys that were not written after `since` may be missing.
     pub fn latest(&self, from: Vec<u8>, since: Timestamp) -> Latest {
-        let engine = self.engine();
-        let reading = Reading { read_ahead_bytes: engine.options.read_ahead_bytes, keep: false, eager: false };
-        Latest::new(engine.current(), engine.options.retention.clone(), from, since, reading)
+        self.latest_in((from, std::ops::Bound::Unbounded), since)
     }
 
     /// Provisional versions that are still somewhere in the tree, or in what a cursor holds. Others may be forgotten.

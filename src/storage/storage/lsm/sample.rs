@@ -4,11 +4,13 @@
 //! of a range is taken from the file offsets of the range's ends, which costs at most two blocks; each sample costs one more.
 
 use super::{
-    Lsm,
+    Latest, Lsm,
     file::Table,
+    run::Reading,
     table::{block::BlockCursor, format::Handle},
 };
 use crate::{base::time::Timestamp, error::Result};
+use std::ops::Bound;
 
 /// The most samples that one call returns.
 const SAMPLES_MAX: usize = 1 << 16;
@@ -24,6 +26,13 @@ pub struct KeySample {
 }
 
 impl Lsm {
+    /// [`Lsm::latest`] that reads no blocks beyond an end, for exact sizes. It may still give keys beyond it.
+    pub fn latest_in(&self, range: (Vec<u8>, Bound<Vec<u8>>), since: Timestamp) -> Latest {
+        let engine = self.engine();
+        let reading = Reading { read_ahead_bytes: engine.options.read_ahead_bytes, keep: false, eager: false };
+        Latest::new(engine.current(), engine.options.retention.clone(), range, since, reading)
+    }
+
     /// About how many bytes the keys in `start..end` take.
     pub async fn approximate_bytes(&self, start: &[u8], end: &[u8]) -> Result<u64> {
         let snapshot = self.engine().current();
