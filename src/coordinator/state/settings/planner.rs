@@ -27,6 +27,7 @@ pub struct PlannerSettings {
     login: String,
     /// Every statement asks for this.
     is_without_shortcuts: bool,
+    forces_custom_plans: bool,
 }
 
 impl PlannerSettings {
@@ -34,12 +35,14 @@ impl PlannerSettings {
     pub(super) fn read<'a>(text: impl Fn(&str) -> &'a str, login: &str) -> PlannerSettings {
         let plan = PLAN_SETTINGS.map(|name| text(name).to_owned());
         let style = STYLE_SETTINGS.map(|name| text(name).to_owned());
+        let forces_custom_plans = text("plan_cache_mode") == "force_custom_plan";
         PlannerSettings {
-            hash: FixedState.hash_one((&plan, &style, login)),
+            hash: FixedState.hash_one((&plan, &style, login, forces_custom_plans)),
             plan,
             style,
             login: login.to_owned(),
             is_without_shortcuts: text("distdb.shortcuts") == "off",
+            forces_custom_plans,
         }
     }
 
@@ -75,6 +78,12 @@ impl PlannerSettings {
     #[inline]
     pub fn has_shortcuts(&self) -> bool {
         !self.is_without_shortcuts
+    }
+
+    /// `plan_cache_mode = force_custom_plan`.
+    #[inline]
+    pub fn forces_custom_plans(&self) -> bool {
+        self.forces_custom_plans
     }
 
     /// The memory that it takes.
