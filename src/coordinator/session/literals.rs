@@ -42,6 +42,9 @@ pub(super) enum Miss {
 
 /// The generic plan for a text whose own key is not in the cache.
 pub(super) fn find(connection: &Connection, key: &PlanKey<'_>, text: &str) -> std::result::Result<Found, Miss> {
+    if connection.settings.planner().forces_custom_plans() {
+        return Err(Miss::Plain);
+    }
     let mut shape = Shape::of(text).ok_or(Miss::Plain)?;
     match connection.core.plans.get_shape(&connection.core, key, &mut shape) {
         ShapeLookup::Found(plan) => apply(connection, &plan, &shape).ok_or(Miss::Plain),

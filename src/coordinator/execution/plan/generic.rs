@@ -7,7 +7,7 @@ use crate::{
     coordinator::execution::multi::each_scan,
     sql::{
         bind::literal_values::is_readable,
-        expr::Expr,
+        expr::{Expr, function::AggregateFunction},
         parse::names_in,
         plan::{
             Body, Bound, Node, Scan, Statement,
@@ -32,6 +32,20 @@ pub fn suits_all_values(statement: &Statement) -> bool {
     statement.program.is_some() && !matches!(statement.body, Body::PointRead(_))
         || scans.iter().all(|scan| is_by_key(scan))
         || matches!(scans[..], [scan] if is_exact(scan) && statement.estimate.rows <= 1.0)
+            && all_nodes(statement, ignores_order)
+}
+
+/// False if the order of another index could let an operator stop early, which pays for a value with many rows.
+fn ignores_order(node: &Node) -> bool {
+    use AggregateFunction::{Maximum, Minimum, Registered};
+    match node {
+        Node::Scan(_) | Node::Gather(_) | Node::Filter { .. } | Node::Project { .. } | Node::Limit { .. } => true,
+        Node::Aggregate { groups, aggregates, .. } => {
+            // `min` and `max` of some types are registered functions.
+            groups.is_empty() && !aggregates.iter().all(|it| matches!(it.function, Minimum | Maximum | Registered(_)))
+        }
+        _ => false,
+    }
 }
 
 /// Whether a generic plan has the columns, the privileges and the scans of the plan of one text.
@@ -117,9 +131,13 @@ fn is_by_key(scan: &Scan) -> bool {
 }
 
 fn reads_only_tables(statement: &Statement) -> bool {
+    all_nodes(statement, |node| !matches!(node, Node::Virtual { .. } | Node::Past(_) | Node::Generate { .. }))
+}
+
+fn all_nodes(statement: &Statement, holds: fn(&Node) -> bool) -> bool {
     let mut pending = Vec::from_iter(plans_of(statement));
     while let Some(node) = pending.pop() {
-        if matches!(node, Node::Virtual { .. } | Node::Past(_) | Node::Generate { .. }) {
+        if !holds(node) {
             return false;
         }
         pending.extend(node.inputs());

@@ -178,6 +178,33 @@ fn generic_plans_answer_as_the_general_path_does() {
 }
 
 #[test]
+fn skewed_values_and_forced_custom_plans_get_their_own_plans() {
+    with_table_of(one_node(1), |Scenario { machines, .. }| async move {
+        let mut client = session(&machines.all[0]);
+        for text in [
+            "CREATE TABLE e (team int, k int, at int, PRIMARY KEY (team, k)); CREATE INDEX ON e (at)",
+            "INSERT INTO e SELECT CASE WHEN k < 200 THEN k / 2 ELSE 0 END, k, k FROM generate_series(1, 600) k",
+            "ANALYZE e",
+        ] {
+            ask(&mut client, text).await.unwrap();
+        }
+        for (mode, is_shared, pattern) in [
+            ("auto", true, "SELECT sum(at) FROM e WHERE team = #"),
+            ("force_custom_plan", false, "SELECT sum(at) FROM e WHERE team = #"),
+            ("auto", false, "SELECT max(at) FROM e WHERE team = #"),
+            ("auto", false, "SELECT * FROM e WHERE team = # ORDER BY at LIMIT 1 FOR UPDATE"),
+            ("auto", false, "SELECT DISTINCT at FROM e WHERE team = # ORDER BY at LIMIT 1"),
+        ] {
+            ask(&mut client, &format!("SET plan_cache_mode = {mode}")).await.unwrap();
+            for team in (0..6).rev() {
+                client.prepare("", &pattern.replace('#', &team.to_string()), &[]).await.unwrap();
+            }
+            assert_eq!(client.statement("").await.unwrap().parsed().is_stand_in(), is_shared, "{mode}: {pattern}");
+        }
+    });
+}
+
+#[test]
 fn a_new_plan_is_made_from_the_text_of_the_client() {
     with_table_of(one_node(1), |Scenario { machines, .. }| async move {
         let (mut reader, mut owner) = (session(&machines.all[0]), session(&machines.all[0]));
