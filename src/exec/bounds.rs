@@ -1,6 +1,5 @@
 //! Bounds of range partitions, between text and the encoding of keys.
 
-use super::spans::key_columns;
 use crate::{
     base::{
         ids::IndexId,
@@ -40,16 +39,17 @@ pub fn bound_text(table: &Table, bound: &[u8]) -> String {
 
 /// Reads a value of an index's first column as a bound of its keyspace.
 pub fn parse_index_bound(table: &Table, index: &Index, written: &str) -> Result<Vec<u8>> {
-    let (Some(part), Some(key)) = (index.columns.first(), key_columns(table, index.id)?.into_iter().next()) else {
-        return Err(Error::internal("an index without columns"));
-    };
+    let part = index.columns.first().ok_or_else(|| Error::internal("an index without columns"))?;
     let name = table.columns.get(usize::from(part.column.0)).map_or("expr", |column| column.name.as_str());
-    let declared = if index.expression.is_some() { key.data_type } else { table.declared_key_type(index, part) };
+    let (declared, key_type) = match index.expression {
+        Some(_) => (DataType::of(TypeKind::Text), DataType::of(TypeKind::Text)),
+        None => (table.declared_key_type(index, part), table.key_type(index, part)),
+    };
     let column = BoundColumn::new(name, declared);
     let (value, mut bytes) = (column.parse(written, &Style::default())?, Vec::new());
     // Refuses a value that is too long.
     column.encode(&value)?;
-    key::encode_value(&value, key.data_type, part.descending, part.nulls_first, &mut bytes);
+    key::encode_value(&value, key_type, part.descending, part.nulls_first, &mut bytes);
     Ok(bytes)
 }
 

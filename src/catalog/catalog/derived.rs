@@ -1,7 +1,19 @@
 //! Upkeep of the maps that a catalog derives from its rows: reference counts, and names within a parent.
 
-use super::map::Map;
-use std::sync::Arc;
+use super::{Keyspace, Relation, Table, map::Map};
+use crate::base::ids::TabletId;
+use std::{collections::BTreeSet, sync::Arc};
+
+pub(super) fn tablets_of(keyspace: &Keyspace) -> BTreeSet<TabletId> {
+    keyspace.partitions().iter().flat_map(|partition| [partition.tablet, partition.destination()]).collect()
+}
+
+/// The names a table takes in its schema.
+pub(super) fn relations_of(table: &Table) -> impl Iterator<Item = (&str, Relation)> {
+    let primary = table.primary_key.iter().map(|key| (key.name.as_str(), Relation::Index(table.id, None)));
+    let indexes = table.indexes.iter().map(|index| (index.name.as_str(), Relation::Index(table.id, Some(index.id))));
+    std::iter::once((table.name.as_str(), Relation::Table(table.id))).chain(primary).chain(indexes)
+}
 
 pub(super) fn count_up<K: Ord + Copy>(counts: &mut Map<K, usize>, key: K) {
     counts.insert(key, counts.get(&key).map_or(1, |count| count + 1));

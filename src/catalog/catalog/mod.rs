@@ -102,7 +102,7 @@ pub use user_type::{Domain, DomainCheck, TypeDefinition, UserType};
 pub use verifier::Verifier;
 pub use view::{CheckOption, Extension, View, ViewColumn};
 
-use derived::{add_name, count_down, count_up, remove_name};
+use derived::{add_name, count_down, count_up, relations_of, remove_name, tablets_of};
 use map::Map;
 
 use crate::{
@@ -597,15 +597,4 @@ impl Catalog {
 /// The tablet of the system keyspace.
 pub fn system_tablet(catalog: &Catalog) -> TabletId {
     catalog.tablet_of(SYSTEM_KEYSPACE, PartitionId(0)).unwrap_or_default()
-}
-
-fn tablets_of(keyspace: &Keyspace) -> BTreeSet<TabletId> {
-    keyspace.partitions().iter().flat_map(|partition| [partition.tablet, partition.destination()]).collect()
-}
-
-/// The names a table takes in its schema.
-fn relations_of(table: &Table) -> impl Iterator<Item = (&str, Relation)> {
-    let primary = table.primary_key.iter().map(|key| (key.name.as_str(), Relation::Index(table.id, None)));
-    let indexes = table.indexes.iter().map(|index| (index.name.as_str(), Relation::Index(table.id, Some(index.id))));
-    std::iter::once((table.name.as_str(), Relation::Table(table.id))).chain(primary).chain(indexes)
 }

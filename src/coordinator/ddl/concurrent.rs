@@ -7,8 +7,8 @@
 //! 2. The entries of the older rows are added in short transactions (`backfill.rs`).
 //! 3. The index becomes valid. It gets a new `completed` oid, so transactions with an older snapshot do not read it.
 //!
-//! Both locks yield: while they wait for a long transaction, new writers go on. A rebuild also waits for the READ COMMITTED
-//! sessions that use the table (`paused_lock.rs`).
+//! Both locks yield: while they wait for a long transaction, new writers go on. A change of placement and an automatic rebuild
+//! also wait for the READ COMMITTED sessions that use the table (`paused_lock.rs`).
 //!
 //! After a failure the index stays in the catalog as invalid, as in PostgreSQL.
 //!
@@ -119,9 +119,22 @@ struct Original<'a> {
     alteration: Alteration<'a>,
 }
 
+/// A client's REINDEX takes no pause: it would wait for transactions that have not used the table, maybe for the client's own.
+async fn lock_for(
+    execution: &mut Execution<'_>,
+    id: TableId,
+    step: Step,
+    alteration: Alteration<'_>,
+) -> Result<Option<Pause>> {
+    match alteration.keyspace != KeyspaceChange::Keep || is_automatic(execution) {
+        true => lock_paused(execution, id, step).await.map(Some),
+        false => lock(execution, id, step).await.map(|()| None),
+    }
+}
+
 /// Builds a copy of an index, which then takes the place of the original.
 pub async fn rebuild(execution: &mut Execution<'_>, id: TableId, oid: u32, alteration: Alteration<'_>) -> Result<()> {
-    let pause = lock_paused(execution, id, Step::Declare).await?;
+    let pause = lock_for(execution, id, Step::Declare, alteration).await?;
     let table = current_table(execution, id)?;
     let old = &table.indexes[place_of(&table, oid)?];
     let is_automatic = is_automatic(execution);
@@ -168,7 +181,7 @@ async fn build(
     execution: &mut Execution<'_>,
     id: TableId,
     index: Index,
-    rebuilt: Option<(Original<'_>, Pause)>,
+    rebuilt: Option<(Original<'_>, Option<Pause>)>,
 ) -> Result<()> {
     let (before, name) = (execution.connection.catalog(), index.name.clone());
     let oid = declare_index(execution, id, Index { state: IndexState::Building, ..index })?;
@@ -225,11 +238,11 @@ async fn conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome:
 }
 
 async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome<'_>) -> Result<()> {
-    let step = if matches!(outcome, Outcome::Valid { replaces: Some(_) }) { Step::Swap } else { Step::Declare };
-    let _pause = match step == Step::Swap || is_automatic(execution) {
-        true => Some(lock_paused(execution, id, step).await?),
-        false => lock(execution, id, step).await.map(|()| None)?,
+    let (step, alteration) = match outcome {
+        Outcome::Valid { replaces: Some(original) } => (Step::Swap, original.alteration),
+        _ => (Step::Declare, Alteration::default()),
     };
+    let _pause = lock_for(execution, id, step, alteration).await?;
     let table = current_table(execution, id)?;
     let (place, completed) = (place_of(&table, oid)?, Some(next_oid(execution, &table)?));
     match outcome {
@@ -254,7 +267,7 @@ async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, o
                 return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_hint(format!("Drop the index \"{}\".", table.indexes[place].name)));
             }
-            let Alteration { set, reset, .. } = replaces.map(|it| it.alteration).unwrap_or_default();
+            let Alteration { set, reset, .. } = alteration;
             change_table(execution, id, |table| {
                 let index = &mut table.indexes[kept];
                 (index.id, index.state, index.completed) = (number, IndexState::Valid, completed);

@@ -149,7 +149,7 @@ async fn run_fragments(
         .race(try_join_all(starting))
         .await
         .map_err(|error| execution.connection.named(error))?;
-    let changed = end_rows(execution, streams, table, input, context).await?;
+    let changed = end_rows(execution, streams, table, input, patience, context).await?;
     possible.iter().for_each(|possible| execution.transaction().remove_unreached(possible));
     Ok(Some(changed))
 }
@@ -168,12 +168,17 @@ async fn end_rows(
     mut streams: Vec<(TabletId, FragmentStream)>,
     table: &Arc<Table>,
     input: &Gather,
+    patience: Option<Duration>,
     context: &Arc<Context>,
 ) -> Result<(u64, Kept)> {
     // The others are at work by now; this core's own rows are changed only while they are awaited.
     streams.sort_by_key(|(_, stream)| !stream.is_local());
     let (mut rows, mut returned) = (0, Kept::spilling(execution.connection));
     let mut pending = batch_for(execution.connection, table);
+    // A fragment on the tablet of an index has locked entries before their rows. Waiting for a row now would deadlock with its holder.
+    pending.never_waits = patience == Some(Duration::ZERO)
+        && table.has_index_keyspaces()
+        && spread_scan(input).is_some_and(|scan| table.own_keyspace_of(scan.index).is_some());
     let cancel = execution.connection.cancel.clone();
     let (tablets, mut streams): (Vec<_>, Vec<_>) = streams.into_iter().unzip();
     for (at, tablet) in tablets.into_iter().enumerate() {

@@ -79,6 +79,16 @@ enum Placing {
     Keyspace(Option<Arc<Keyspace>>),
 }
 
+impl Placing {
+    fn of(index: &crate::catalog::Index) -> Placing {
+        match index.keyspace {
+            Some(_) => Placing::Keyspace(None),
+            None if index.is_global() => Placing::Columns,
+            None => Placing::Row,
+        }
+    }
+}
+
 /// How a column takes part in an index.
 struct Part {
     /// Which of `indexes`.
@@ -169,12 +179,7 @@ impl Direct {
                 spans += 1;
             }
             let key = key::prefix(table.storage, index.id, PartitionId(0)).to_vec();
-            let placing = match index.keyspace {
-                Some(_) => Placing::Keyspace(None),
-                None if index.is_global() => Placing::Columns,
-                None => Placing::Row,
-            };
-            let (unique, tablet) = (index.unique, TabletId::default());
+            let (unique, placing, tablet) = (index.unique, Placing::of(index), TabletId::default());
             Some(Entries { unique, placing, spans: first..spans, key, tablet, insert: false })
         });
         let indexes = indexes.collect::<Option<_>>()?;

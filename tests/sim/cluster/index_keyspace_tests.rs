@@ -20,7 +20,8 @@ use distdb::{
     coordinator::{ExportOptions, PartitionAction, TableName, VerifyScope},
     txn::Broken,
 };
-use std::{cell::RefCell, rc::Rc};
+use futures_lite::future::zip;
+use std::{cell::RefCell, rc::Rc, time::Duration};
 
 const SHAPES: [Shape; 2] = [Shape::Single { cores: 3 }, Shape::Cluster { nodes: 3, cores: 1 }];
 
@@ -140,6 +141,27 @@ fn an_update_through_an_index_calls_only_the_tablets_that_it_writes_to() {
 }
 
 #[test]
+fn an_update_through_an_index_holds_no_entry_while_it_waits_for_the_row() {
+    with_meter_of(small(1), SHAPES[0], |meter| async move {
+        create_tables(&meter).await;
+        meter.setup(&["ALTER TABLE t DROP d"]).await;
+        let (mut holder, mut other) = (meter.session(0, 0), meter.session(0, 1));
+        let begin = "BEGIN ISOLATION LEVEL READ COMMITTED";
+        for k in 1..7 {
+            ask(&mut holder, &format!("{begin}; SELECT k FROM t WHERE k = {k} FOR UPDATE")).await.unwrap();
+            let by_key = async {
+                meter.scenario.env.sleep(Duration::from_millis(100)).await;
+                ask(&mut holder, &format!("UPDATE t SET v = 10 WHERE k = {k}; COMMIT")).await
+            };
+            let by_index = format!("{begin}; UPDATE t SET v = 20 WHERE v = {k}; COMMIT");
+            let (first, second) = zip(by_key, ask(&mut other, &by_index)).await;
+            first.and(second).unwrap();
+        }
+        assert!(ask(&mut holder, "SELECT count(*) FROM t WHERE v = 10").await.unwrap().starts_with("Int8(6)"));
+    });
+}
+
+#[test]
 fn snapshots_and_serializable_reads_cover_the_partitions_of_an_index() {
     for shape in SHAPES {
         with_meter_of(small(1), shape, |meter| async move {
@@ -160,6 +182,32 @@ fn snapshots_and_serializable_reads_cover_the_partitions_of_an_index() {
             assert_eq!(ask(&mut reader, query).await.unwrap(), before);
         });
     }
+}
+
+#[test]
+fn a_closed_read_finds_rows_that_are_not_in_the_tablet_of_their_entries() {
+    with_meter_of(small(1), SHAPES[1], |meter| async move {
+        let create = "CREATE TABLE t (k int PRIMARY KEY, u int UNIQUE, v int) WITH (partitioning = 'auto')";
+        meter.setup(&[create, "INSERT INTO t SELECT n, n, n FROM generate_series(1, 500) n"]).await;
+        split(&meter, "t_u_key", 0, Some("50")).await;
+        for node in 0..3 {
+            let mut session = meter.session(node, 0);
+            ask(&mut session, "SET distdb.read_from = closed").await.unwrap();
+            let sum = ask(&mut session, "SELECT sum(v) FROM t WHERE u IN (70, 71)").await.unwrap();
+            assert!(sum.starts_with("Int8(141)"), "{sum}");
+        }
+    });
+}
+
+#[test]
+fn a_table_with_such_an_index_cannot_become_a_namespace() {
+    with_meter_of(small(1), SHAPES[0], |meter| async move {
+        let index = "CREATE INDEX t_f ON t (distdb_field(value, 'f')) WITH (placement = 'global')";
+        meter.setup(&["CREATE TABLE t (LIKE kv.records INCLUDING ALL)", index]).await;
+        let refused = ask(&mut meter.session(0, 0), "ALTER TABLE t SET SCHEMA kv").await;
+        assert_eq!(refused.unwrap_err().state().as_str(), "0A000");
+        meter.setup(&["DROP INDEX t_f", "ALTER TABLE t SET SCHEMA kv"]).await;
+    });
 }
 
 #[test]

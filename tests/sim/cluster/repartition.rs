@@ -57,8 +57,9 @@ async fn cancel_jobs(env: Env, machines: Rc<Machines>, mut random: Random) {
 async fn begin_actions(env: Env, machines: Rc<Machines>, plan: super::Plan) {
     let (mut random, has_bookings, has_multi) =
         (Random::new(plan.seed, 15), plan.booking_clients > 0, plan.multi_clients > 0);
+    let has_only_labels = plan.global_indexes && plan.clients == 0;
     loop {
-        env.sleep(Duration::from_millis(random.below(1500))).await;
+        env.sleep(Duration::from_millis(random.below(if has_only_labels { 500 } else { 1500 }))).await;
         let doors: Vec<Door> = machines.all.iter().flat_map(|machine| machine.doors()).collect();
         let Some(Door { env: core, coordinator }) =
             doors.get(random.below(doors.len().max(1) as u64) as usize).cloned()
@@ -85,10 +86,12 @@ async fn begin_actions(env: Env, machines: Rc<Machines>, plan: super::Plan) {
             true => failovers::TABLES[random.below(3) as usize],
             false => table,
         };
-        let (table, keys) = match plan.global_indexes && (plan.clients == 0 || random.one_in(2)) {
+        let (table, keys) = match plan.global_indexes && (has_only_labels || random.one_in(2)) {
             true => (labels::INDEXES.get(random.below(4) as usize).copied().unwrap_or("labels"), labels::TAGS),
             false => (table, keys),
         };
+        // An index begins with one partition.
+        let pid = if labels::INDEXES.contains(&table) { pid / 2 } else { pid };
         let (what, action) = match random.below(8) {
             0..3 => ("partitions split", PartitionAction::Split { pid, key: None }),
             3 => ("partitions split", PartitionAction::Split { pid, key: Some(random.below(keys).to_string()) }),

@@ -50,6 +50,8 @@ pub struct WriteBatch {
     pub ignores_snapshot: bool,
     /// The client has chosen the order of the rows that it changes. Otherwise a scan has, and they are locked by primary key.
     pub has_chosen_order: bool,
+    /// A key that another transaction has locked is a conflict at once.
+    pub never_waits: bool,
 }
 
 #[derive(Clone, Default)]
@@ -69,6 +71,7 @@ impl WriteBatch {
             sent: false,
             ignores_snapshot: false,
             has_chosen_order: false,
+            never_waits: false,
         }
     }
 
@@ -178,6 +181,7 @@ impl Transaction {
     ) -> Result<()> {
         let (transaction, snapshot, statement) = (self.id, self.view().snapshot, self.statement);
         let snapshot = if batch.ignores_snapshot { Timestamp::MAX } else { snapshot };
+        let lock_timeout = if batch.never_waits { Some(Duration::ZERO) } else { lock_timeout };
         let (mut sending, is_single) = (Vec::new(), only.is_some() || batch.pending.len() == 1);
         batch.sent = true;
         let mut next = || match only {
