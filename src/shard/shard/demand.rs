@@ -114,5 +114,9 @@ pub(super) async fn find_pieces(shard: &Shard, sizes: &Sizes, request: CutReques
     let Some((size, range)) = range.and_then(|range| Some((sizes.get(&range)?, range))) else {
         return Ok(Pieces::default());
     };
-    Ok(Pieces { pieces: even_pieces(&range.sample(size, count).await?, count) })
+    let pieces = even_pieces(&range.sample(size, count).await?, count);
+    if pieces.len() == 1 && count > 1 {
+        sizes.mark_indivisible(&range, size);
+    }
+    Ok(Pieces { pieces })
 }

@@ -73,6 +73,14 @@ impl Sizes {
         self.0.borrow().get(&range.keys).map(|last| last.size)
     }
 
+    /// Notes that a partition of this size has no bound to cut it at, as when its rows share a partition key. Until the next
+    /// measurement, no round then reads it again to find one.
+    pub fn mark_indivisible(&self, range: &PartitionRange<'_>, size: Size) {
+        if let Some(last) = self.0.borrow_mut().get_mut(&range.keys).filter(|last| last.size.bytes == size.bytes) {
+            last.size.is_divisible = false;
+        }
+    }
+
     /// Measures a partition again if it may have changed enough.
     pub async fn refresh(&self, range: &PartitionRange<'_>) -> Result<()> {
         let (lsm, last) = (range.transactions.lsm(), self.0.borrow().get(&range.keys).copied());

@@ -7,7 +7,7 @@ use super::{
     job_tests::{keyspace, small, sql},
     statement_tests::ask,
 };
-use distdb::{base::generate::Random, catalog::Index, txn::Broken};
+use distdb::{base::generate::Random, catalog::Index, rpc::calls, txn::Broken};
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 const ROWS: u64 = 960;
@@ -100,6 +100,26 @@ fn a_large_table_and_its_global_index_spread_evenly_and_small_ones_stay_together
             assert_eq!(sql(scenario, "SELECT count(*) FROM t WHERE a >= 0").await, "Int8(5)\nSELECT 1");
         });
     }
+}
+
+#[test]
+fn the_rows_of_one_partition_key_are_not_searched_for_a_bound_until_they_change() {
+    with_meter_of(tiny(small(1)), NODE, |meter| async move {
+        let (scenario, options) = (&meter.scenario, "PARTITION BY RANGE (p) WITH (partitioning = 'auto')");
+        sql(scenario, &format!("CREATE TABLE t (p INT, k INT, PRIMARY KEY (p, k)) {options}")).await;
+        sql(scenario, "INSERT INTO t SELECT 1, generate_series(1, 300)").await;
+        settle(&meter).await;
+        idle(&meter, 2).await;
+        let shard = meter.door(0, 0).coordinator.shard().clone();
+        let tablet = keyspace(scenario, "t").only_tablet().expect("it is whole");
+        let seat = shard.control().topology().places(tablet).next().expect("it has a replica").seat;
+        let report = shard.router().call_seat(seat, calls::GetDemand).await.expect("the core answers").0;
+        assert_eq!(Vec::from_iter(report.partitions.iter().map(|it| it.is_divisible)), [false]);
+
+        sql(scenario, "INSERT INTO t SELECT 2, generate_series(1, 300)").await;
+        idle(&meter, 2).await;
+        assert_eq!(partitions(&meter, "t"), 2);
+    });
 }
 
 #[test]
