@@ -74,8 +74,10 @@ impl<'a> Reply<'a> {
         };
         let (home, key) = row_keys.of_entry(table, rows, tablet.id, entry.0, entry.1)?;
         let (transactions, is_global) = (&tablet.transactions, table.is_placed_by_own_columns(*index));
-        // The partition map is that of now. Only the ownership row tells where the row was at the snapshot.
-        let is_here = || home == tablet.id && matches!(transactions.try_check_read(view, key), Ok(true));
+        // Only the ownership row tells where the row was at the snapshot, and whether it has left since the partition map was read.
+        let (must_be_latest, owns) =
+            (self.must_be_latest, |at: &ReadView| matches!(transactions.try_check_read(at, key), Ok(true)));
+        let is_here = || home == tablet.id && owns(view) && (!must_be_latest || owns(&ReadView::at(Timestamp::MAX)));
         let suffix: &[u8] = if is_global { &[HAS_ROW] } else { &[] };
         let mut add = |row: &[u8]| push((entry.0, row), suffix, &mut self.bytes);
         let added = if is_global && !is_here() {
