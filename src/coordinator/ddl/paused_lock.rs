@@ -33,12 +33,15 @@ async fn attempts(execution: &mut Execution<'_>, id: TableId, step: Step) -> Res
     let mut delay = Duration::ZERO;
     loop {
         execution.connection.roll_back().await;
+        // This transaction only ties the wait to the session's advisory locks.
+        let session = (execution.connection.open_transaction().kv.id(), execution.connection.activity.process_id);
         let pausing = async {
             core.shard.env().sleep(delay).await;
-            boxed(Pause::of_table(&core, id)).await
+            boxed(Pause::of_table(&core, id, Some(session))).await
         };
         let locked = match cancel.race(pausing).await {
             Ok(pause) => {
+                execution.connection.roll_back().await;
                 let locked = or(boxed(lock(execution, id, step)), async { Err(pause.overdue().await) }).await;
                 locked.map(|()| pause)
             }

@@ -72,7 +72,7 @@ impl CatalogTransaction {
     pub async fn begin_with_table(core: &Rc<Core>, table: TableId) -> Result<CatalogTransaction> {
         let cancel = Rc::new(Cancel::default());
         let process = Process { core: core.clone(), id: core.register(core.shard.env().random_u64() as i32, &cancel) };
-        let pause = cancel.race(boxed(Pause::of_table(core, table))).await?;
+        let pause = cancel.race(boxed(Pause::of_table(core, table, None))).await?;
         let (mut transaction, briefly) = (Transaction::begin(core.shard.kv()), Some(BLOCKING_WAIT_MAX));
         transaction.begin_statement();
         cancel

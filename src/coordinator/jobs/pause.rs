@@ -185,11 +185,12 @@ pub struct Pause {
 
 impl Pause {
     /// Before a conversion locks a table. The caller must hold no lock: a holder might wait for it, unseen by the search for deadlocks.
-    pub async fn of_table(core: &Rc<Core>, table: TableId) -> Result<Pause> {
+    /// `session` is as for [`await_table_writers`].
+    pub async fn of_table(core: &Rc<Core>, table: TableId, session: Option<(TransactionId, i32)>) -> Result<Pause> {
         let (env, request) = (core.shard.env(), PauseRequest { table: table.0, ..Default::default() });
         let began = env.now();
         // The lock will wait for the writers of other isolation levels, and the paused sessions with it.
-        let ended = env.timeout(WRITERS_WAIT_MAX, boxed(await_table_writers(core.shard.kv(), table))).await;
+        let ended = env.timeout(WRITERS_WAIT_MAX, boxed(await_table_writers(core.shard.kv(), table, session))).await;
         ended.ok_or_else(in_use)??;
         let for_locks = (LOCK_PATIENCE_MIN + 4 * env.now().saturating_sub(began)).min(CONVERSION_HOLD_MAX);
         let mut pause = Survey::take(core, request, CONVERSION_HOLD_MAX).await?.pause().await?;

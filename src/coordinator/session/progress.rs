@@ -300,6 +300,7 @@ impl Session {
         self.abandon_statement().await;
         if self.connection.transaction.as_ref().is_none_or(|open| open.savepoints() == 0) {
             self.connection.cancel.end_transaction(false);
+            self.connection.activity.holds.end_transaction();
         }
     }
 

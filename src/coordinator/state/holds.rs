@@ -4,7 +4,7 @@
 //! Only the client's statements are recorded. What their routines, triggers and foreign keys may reach is derived when a job asks.
 
 use crate::{
-    base::ids::{KeyspaceId, TableId},
+    base::ids::{DatabaseId, KeyspaceId, TableId},
     catalog::{Catalog, Object, Privileges, SQL_KEYSPACE, Table},
     sql::{
         access::Need,
@@ -33,6 +33,12 @@ pub enum Subject {
 }
 
 impl Subject {
+    /// Whether it is a table of another database. A keyspace may have tables of several.
+    pub fn is_outside(self, catalog: &Catalog, database: DatabaseId) -> bool {
+        let Subject::Table(id) = self else { return false };
+        catalog.table(id).and_then(|table| catalog.schema(table.schema)).is_some_and(|it| it.database != database)
+    }
+
     fn includes(self, catalog: &Catalog, id: TableId) -> bool {
         match self {
             // The foreign keys of other tables follow an index that is replaced.
@@ -230,6 +236,11 @@ impl Holds {
 
     /// When the oldest cursor that may use the subject was opened.
     pub fn cursor_since(&self, subject: Subject, catalog: &Catalog) -> Option<Duration> {
+        // A session that waits for a conversion cannot close its cursors.
+        let waits = |it: &Use| matches!(&it.statement.body, Body::Define(define) if waits_for_job(define));
+        if matches!(subject, Subject::Table(_)) && self.running.borrow().as_ref().is_some_and(waits) {
+            return None;
+        }
         let cursors = self.cursors.borrow();
         cursors.iter().filter_map(Weak::upgrade).find(|it| it.query.reaches(subject, catalog)).map(|it| it.since)
     }

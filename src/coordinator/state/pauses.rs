@@ -47,9 +47,13 @@ impl Pause {
 
 /// How a session stands to the subject of a request.
 enum Role {
+    /// No statement of it can use the subject.
+    Outsider,
     None,
     Bystander,
-    Holder { since: Duration },
+    Holder {
+        since: Duration,
+    },
 }
 
 fn subject_of(request: &PauseRequest) -> Subject {
@@ -61,6 +65,9 @@ fn subject_of(request: &PauseRequest) -> Subject {
 
 fn role_of(session: &SessionActivity, request: &PauseRequest, catalog: &Catalog, now: Duration) -> Role {
     let (subject, holds) = (subject_of(request), &session.holds);
+    if subject.is_outside(catalog, session.database_id()) {
+        return Role::Outsider;
+    }
     let written = holds.written_since(subject, catalog);
     let stands_by = matches!(subject, Subject::Keyspace(_))
         && written.is_some_and(|since| now >= since + BYSTANDER_AGE)
@@ -97,7 +104,7 @@ pub fn delay_of(core: &Core, session: &SessionActivity, statement: &Use) -> Opti
     let pause = current.iter_mut().find(|pause| match role_of(session, &pause.request, &catalog, now) {
         Role::None => statement.reaches(subject_of(&pause.request), &catalog),
         Role::Bystander => true,
-        Role::Holder { .. } => false,
+        Role::Outsider | Role::Holder { .. } => false,
     })?;
     pause.awaited_since.get_or_insert(now);
     Some(pause.until - now)
@@ -128,7 +135,7 @@ pub(super) fn answer(core: &Core, request: PauseRequest) -> PauseReport {
     let catalog = core.shard.catalog();
     for session in core.session_activities() {
         match role_of(&session, &request, &catalog, now) {
-            Role::None => {}
+            Role::Outsider | Role::None => {}
             Role::Bystander => report.bystanders.extend(session.transaction().map(|id| id.0)),
             Role::Holder { since } => {
                 report.add_holder(session.process_id, now.saturating_sub(since).as_micros() as u64)

@@ -275,6 +275,35 @@ fn a_long_transaction_holds_up_only_the_move_of_its_own_rows() {
 }
 
 #[test]
+fn online_ddl_waits_neither_for_itself_nor_for_unrelated_sessions() {
+    with_meter_of(small(1), SINGLE, |meter| async move {
+        meter.setup(&[READ_COMMITTED, &TABLES.replace('#', ""), "CREATE DATABASE elsewhere"]).await;
+        let (user, database, remote) = ("distdb".into(), "elsewhere".into(), "client".into());
+        let startup = Startup { user, database, remote, ..Startup::default() };
+        let mut elsewhere = meter.door(0, 0).coordinator.open_session(startup).unwrap();
+        let (mut own, mut other) = (session(&meter, 0), session(&meter, 1));
+        for session in [&mut elsewhere, &mut other] {
+            play(&meter, session, "BEGIN | DO $$BEGIN END$$").await.unwrap();
+        }
+        play(&meter, &mut own, "SET statement_timeout = '20s' | REINDEX INDEX CONCURRENTLY i").await.unwrap();
+
+        play(&meter, &mut other, "DELETE FROM t WHERE k = 1 | SELECT 1 / 0").await.unwrap_err();
+        let script = "DECLARE c CURSOR WITH HOLD FOR SELECT repeat('x', 1000 + k) FROM t, generate_series(1, 80) | \
+                      ALTER INDEX i SET (placement = 'global') | CLOSE c | SELECT pg_advisory_lock(1)";
+        play(&meter, &mut own, script).await.unwrap();
+
+        play(&meter, &mut other, "ROLLBACK | BEGIN | DELETE FROM t WHERE k = 1").await.unwrap();
+        let blockers = format!("500 | SELECT cardinality(pg_blocking_pids({}))", own.process_id());
+        let locking = async {
+            assert!(play(&meter, &mut other, &blockers).await.unwrap().starts_with("Int4(1)"));
+            let error = ask(&mut other, "SET LOCAL lock_timeout = '10s'; SELECT pg_advisory_lock(1)").await;
+            assert_eq!(error.unwrap_err().state().as_str(), "40P01");
+        };
+        zip(ask(&mut own, "ALTER INDEX i SET (placement = 'local')"), locking).await.0.unwrap();
+    });
+}
+
+#[test]
 fn a_node_is_removed_while_a_transaction_holds_up_the_moves_of_a_ring() {
     with_meter_of(small(1), Shape::Cluster { nodes: 4, cores: 1 }, |meter| async move {
         let create = "CREATE TABLE t (k int PRIMARY KEY) WITH (partitioning = 'ring', partitions_per_node = 4)";

@@ -159,6 +159,11 @@ impl SessionActivity {
         self.holds.end_statement(self.transaction.get().is_some(), self.began.get());
     }
 
+    /// The database that it is connected to.
+    pub fn database_id(&self) -> DatabaseId {
+        self.client.database
+    }
+
     /// The open transaction.
     pub fn transaction(&self) -> Option<TransactionId> {
         self.transaction.get().map(|(id, _)| id)

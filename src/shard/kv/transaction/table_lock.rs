@@ -192,11 +192,16 @@ pub(super) async fn acquire(
 }
 
 /// Waits for the end of the transactions that have written to a table or locked its rows. It keeps nobody out.
-pub async fn await_table_writers(kv: &Kv, table: TableId) -> Result<()> {
+/// `session` has the transaction and process id of a statement that waits for this, for deadlock detection and `pg_blocking_pids`.
+pub async fn await_table_writers(kv: &Kv, table: TableId, session: Option<(TransactionId, i32)>) -> Result<()> {
     if !kv.router().is_enabled(Feature::ObjectLocks) {
         return Ok(());
     }
     let (mut waiter, tablets) = (Transaction::begin(kv), kv.tablets_for_change(Some(table), &kv.router().catalog()));
+    let _link = session.map(|(transaction, process_id)| {
+        waiter.set_session(process_id);
+        kv.link(transaction, waiter.id)
+    });
     // So that the requests are withdrawn if this future is dropped.
     waiter.table_locks.locks.insert(table, TableLock::default());
     waiter.table_locks.tablets.extend(&tablets);

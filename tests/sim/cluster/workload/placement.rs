@@ -20,13 +20,17 @@ pub async fn choose_defaults(mut client: Client) {
 
 /// The life of the client that converts them. Many of its statements are refused, as for an index that was dropped.
 pub async fn convert(workload: Rc<Workload>, mut client: Client) {
+    let mut has_index = false;
     while !workload.stopped.get() {
+        let create = "CREATE INDEX IF NOT EXISTS receipts_by_payer ON receipts (payer)";
+        has_index = has_index || client.run(create).await.is_ok();
         client.env.sleep(Duration::from_millis(client.random.below(1500))).await;
         let mut one_of = |choices: &[&'static str]| choices[client.random.below(choices.len() as u64) as usize];
         let (what, statement) = match one_of(&["index", "index", "index", "accounts", "receipts", "events"]) {
             "index" => {
-                let (number, placement) = (one_of(&["0", "1"]), one_of(&["global", "global", "local"]));
-                ("placements set", format!("ALTER INDEX events_by_kind_{number} SET (placement = '{placement}')"))
+                let index = one_of(&["receipts_by_payer", "receipts_by_payer", "events_by_kind_0"]);
+                let placement = one_of(&["global", "global", "local"]);
+                ("placements set", format!("ALTER INDEX {index} SET (placement = '{placement}')"))
             }
             table => {
                 let partitioning = one_of(&["hash", "auto"]);
