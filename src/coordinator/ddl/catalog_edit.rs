@@ -203,6 +203,9 @@ pub(super) async fn install(
             return Err(Error::unsupported(format_args!("making table \"{}\" a key-value namespace", new.name))
                 .with_hint("The key-value calls know no constraints, triggers or computed columns and indexes. Drop those first."));
         }
+        if old.schema != new.schema && new.has_index_keyspaces() {
+            super::edit::check_writers_cope(&after, &new)?;
+        }
         keyless.extend((old.primary_key.is_some() && new.primary_key.is_none()).then_some(old));
         if old.version == new.version {
             after.put_table(Table { version: old.version + 1, ..Table::clone(&new) });

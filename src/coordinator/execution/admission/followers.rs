@@ -120,8 +120,9 @@ fn stays_in_tablets(node: &Node, catalog: &Catalog, is_in_fragment: bool) -> boo
     match node {
         Node::Gather(gather) => !is_in_fragment && fiber::recurse(|| stays_in_tablets(&gather.input, catalog, true)),
         Node::Scan(scan) => {
+            let only_tablet = |id| catalog.keyspace(id).and_then(|keyspace| keyspace.only_tablet());
             scan.table.index(scan.index).is_none_or(|index| !index.is_global())
-                || catalog.keyspace(scan.table.keyspace).is_some_and(|keyspace| keyspace.tablets().len() == 1)
+                || only_tablet(scan.table.keyspace).is_some_and(|rows| only_tablet(scan.keyspace()) == Some(rows))
         }
         _ => node
             .inputs()
