@@ -374,7 +374,7 @@ impl Shard {
                 CoreReply::GetDemand(Proto(demand::report(&self, &self.0.dispatch.sizes).await))
             }
             CoreRequest::FindPieces(it) => {
-                CoreReply::FindPieces(Proto(demand::find_pieces(&self, it.request.0).await?))
+                CoreReply::FindPieces(Proto(demand::find_pieces(&self, &self.0.dispatch.sizes, it.request.0).await?))
             }
             other => self.session_call(other).await?,
         })
