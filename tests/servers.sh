@@ -17,7 +17,7 @@ start_nodes() {
   local pg http quic port many=$1; shift
   read -r pg http quic <<< "$(free_ports)"
   target/checked/distdb "$@" --pg-port "$pg" --http-port "$http" --port "$quic" > "$work/nodes.log" 2>&1 &
-  nodes=$! addresses=127.0.0.1:$pg
+  nodes=$! addresses=127.0.0.1:$pg http_port=$http
   for port in $(seq "$http" $((http + many - 1))); do
     for _ in $(seq 600); do
       if target/checked/distdb status --http-port "$port" > "$work/status" 2>&1; then continue 2; fi
@@ -29,6 +29,13 @@ start_nodes() {
   done
   for port in $(seq $((pg + 1)) $((pg + many - 1))); do addresses+=,127.0.0.1:$port; done
   cat "$work/status"
+}
+
+# start_scalable HOW_MANY ARGUMENTS...: the same with the defaults `scalable`, and with tables that split while they are tiny.
+start_scalable() {
+  start_nodes "$@" --defaults scalable &&
+    target/checked/distdb setting set auto-split-bytes 256 --http-port "$http_port" &&
+    target/checked/distdb setting set hot-spot-interval 1 --http-port "$http_port"
 }
 
 stop_nodes() {

@@ -61,6 +61,18 @@ applications() (
   stop_nodes && exit $status
 )
 
+# scalable SEED COUNT: the test applications and the comparisons with PostgreSQL, on a node whose tables place themselves.
+scalable() (
+  source tests/servers.sh
+  python3 -m venv "$work/python" && "$work/python/bin/pip" install -q 'psycopg[binary]==3.3.11' && start_postgres &&
+    start_scalable 1 start --data-dir "$work/data" --memory 1GiB --cores 3 || exit 1
+  for mode in "--queries=$(($2 * 100))" "--writes=$2" "--shortcuts=$2"; do
+    "$work/python/bin/python" -B tools/differential/run.py "$addresses" "$postgres_address" --seed "$1" "$mode" || status=1
+  done
+  tests/applications/run.py "$addresses" || status=1
+  stop_nodes && exit $status
+)
+
 # The external usage examples of the Python package, most of which start a cluster.
 python_examples() (
   [ -d "$shared/seeds" ] || exit 0
@@ -103,10 +115,11 @@ case "${1:-30}" in
     DISTDB_REBUILD_FIRST=$now DISTDB_REBUILD_SEEDS=$minutes DISTDB_BACKUP_SEEDS=$minutes \
       cargo test --workspace --profile checked --lib -- rebuild_tests table_restore_tests || status=1
     # Up to 100 nodes and 64 cores. These take a fixed time.
-    DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests spread_tests || status=1
+    DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests spread_tests hop_budget_tests || status=1
     cargo test --workspace --profile checked --no-fail-fast -- $(grep -v '^#' tests/long.txt) || status=1
     without_io_uring || status=1
     applications || status=1
+    scalable $((now * 10000)) "$minutes" || status=1
     python_examples || status=1
     ;;
 esac
