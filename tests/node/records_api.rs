@@ -200,7 +200,8 @@ fn bad_requests_change_nothing(nodes: &Nodes, http: &mut Http) {
         body.as_object_mut().unwrap().entry("name").or_insert(json!("refused"));
         assert_eq!(http.outcome("POST", "/namespaces", body.clone()), expected, "{body}");
     }
-    for (body, expected) in [(json!({ "sloppy": true }), "400 22023"), (json!({ "partitions": 2 }), "400 0A000")] {
+    for (body, expected) in [(json!({ "sloppy": true }), "400 22023"), (json!({ "partitioning": "auto" }), "400 0A000")]
+    {
         assert_eq!(http.outcome("PATCH", "/namespaces/plain", body), expected);
     }
     assert_eq!(http.get("/namespaces"), before);
@@ -222,6 +223,9 @@ fn namespaces_are_tables(nodes: &Nodes, http: &mut Http) {
     let created = http.ok("POST", "/namespaces", json!({ "name": odd, "partitions": 2, "index_fields": [odd] }));
     assert_eq!((&created["name"], &created["index_fields"]), (&json!(odd), &json!([odd])));
     http.put(&format!("k?namespace={path}"), &json!({ odd: 1 }).to_string());
+    assert_eq!(http.found(path, path, "1"), json!(["k"]));
+    let changed = http.ok("PATCH", &format!("/namespaces/{path}"), json!({ "partitioning": "range", "bounds": ["g"] }));
+    assert_eq!((&changed["partitioning"], &changed["bounds"]), (&json!("range"), &json!(["g"])));
     assert_eq!(http.found(path, path, "1"), json!(["k"]));
     nodes.sql("CREATE TABLE kv.other (id int PRIMARY KEY)");
     let names: Vec<Value> =

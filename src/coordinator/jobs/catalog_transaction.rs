@@ -72,6 +72,7 @@ impl CatalogTransaction {
     pub async fn begin_with_table(core: &Rc<Core>, table: TableId) -> Result<CatalogTransaction> {
         let cancel = Rc::new(Cancel::default());
         let process = Process { core: core.clone(), id: core.register(core.shard.env().random_u64() as i32, &cancel) };
+        let deadline = core.shard.env().now() + WRITERS_WAIT_MAX;
         let pause = cancel.race(boxed(Pause::of_table(core, table, None))).await?;
         let (mut transaction, briefly) = (Transaction::begin(core.shard.kv()), Some(BLOCKING_WAIT_MAX));
         transaction.begin_statement();
@@ -79,9 +80,9 @@ impl CatalogTransaction {
             .race(transaction.lock_name(LockTarget::Table(table), (LockMode::AccessExclusive, true), briefly))
             .await?;
         let fencing = Fencing { yields: true, ..Fencing::default() };
-        transaction
-            .fence_table(table, fencing, Some(WRITERS_WAIT_MAX), or(cancel.requested(), pause.overdue()))
-            .await?;
+        // The pause has waited for writers too, and a job names its obstacle only after a failure.
+        let left = deadline.saturating_sub(core.shard.env().now()).max(BLOCKING_WAIT_MAX);
+        transaction.fence_table(table, fencing, Some(left), or(cancel.requested(), pause.overdue())).await?;
         transaction.lock_catalog(briefly, cancel.requested()).await?;
         Ok(CatalogTransaction { transaction, _process: process, _pause: Some(pause) })
     }

@@ -78,7 +78,9 @@ fn the_tablet_protects_it_when_calls_state_nothing() {
 
 #[test]
 fn a_statement_fails_after_a_move_has_left_earlier_writes_behind() {
-    with_table_of(small(1), async |Scenario { env, machines, .. }| {
+    // As for sessions on a node that the move cannot reach. It waits for the others.
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::SwitchesWithoutPause);
+    with_table_of(Plan { adjust, ..small(1) }, async |Scenario { env, machines, .. }| {
         env.sleep(BALANCED).await;
         let (machine, create) = (&machines.all[0], "CREATE TABLE r (k INT PRIMARY KEY) PARTITION BY RANGE (k)");
         done(&mut session(machine), create).await;
