@@ -305,7 +305,9 @@ fn substitutes_keep_hints(plan: &Plan, nodes: &mut Vec<Node>) {
     let (pair, single) = (key_on(&http, "pairs", &["node0", "node2"]), key_on(&http, "singles", &["node2"]));
     nodes.pop().unwrap().kill();
     for record in [&pair, &single] {
-        eventually("the node is missed", || http.status(0, "PUT", &format!("{record}&sloppy=false")) == "503 57P03");
+        // Each core notices the lost connection by itself, and any of them may take a request.
+        let is_refused = |_| http.status(0, "PUT", &format!("{record}&sloppy=false")) == "503 57P03";
+        eventually("the node is missed", || (0..16).all(is_refused));
         eventually("a substitute takes the write", || http.status(0, "PUT", record) == "200");
     }
     let (with_origin, without) = (http.put(0, &pair, "hinted"), http.put(0, &single, "hinted"));
