@@ -6,7 +6,7 @@ use super::{Catalog, Index, Table};
 use crate::base::ids::TableId;
 use serde::{Deserialize, Serialize};
 
-/// See the module.
+/// When and why the cluster decided to make an index global.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conversion {
     /// That of the index. The record does not apply to a copy of its descriptor, as `LIKE` makes one.

@@ -100,7 +100,7 @@ async fn reserve(
 }
 
 /// Takes all that is left of the newest block from another node, and returns the last value that the block gave out before.
-/// Nobody else can get the values after it, so the next block may begin with them.
+/// No other node can get the values after it, so the next block may begin with them.
 async fn recall(router: &Router, sequence: &Sequence, counter: &Counter) -> Option<i64> {
     let held = counter.newest_block(sequence).filter(|held| held.node != router.node())?;
     let seat = Seat { node: held.node, core: ShardId(0) };

@@ -1,6 +1,6 @@
 //! Samples the keys that a core reads and writes as a leader, for the placement of `auto` tables.
 //!
-//! An operation only counts down to the next sample. The countdown does not end until somebody has asked for an interval, so a
+//! An operation only counts down to the next sample. The countdown does not end until the placement job has asked for an interval, so a
 //! cluster without such tables takes no samples. `kv/ops.rs` has the exact counts of operations by key that users see.
 
 use crate::{

@@ -44,7 +44,7 @@ impl Part {
     }
 }
 
-/// See the module.
+/// One keyspace during a round of placement.
 pub(super) struct Layout {
     pub table: Arc<Table>,
     /// As it was measured.
