@@ -243,6 +243,7 @@ impl Demo {
             join: (1..=NODES).map(address).collect(),
             certs_dir: Some(self.certs()),
             defaults: self.access.defaults,
+            scalable: self.access.scalable,
             listen: self.access.listen,
             password: self.access.password.clone(),
             tls_cert: self.access.tls_cert.clone(),

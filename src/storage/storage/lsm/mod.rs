@@ -7,7 +7,7 @@
 //!
 //! What it does not do: it has no log (the owner replays one from `flushed` on, and only then lets the tree begin to write),
 //! knows no transactions (see `retention` for what it is told), shares nothing with other cores, and keeps large values where small
-//! ones are, as to keep them apart was measured not to pay (`docs/performance.md`).
+//! ones are, as to keep them apart was measured not to pay (`docs/benchmarking.md`).
 //!
 //! Invariants: what a manifest edit says is durable before anybody relies on it; a reader's snapshot does not change;
 //! whatever fails a checksum is an error that names the file and the offset, never data; memory stays within `Options`
