@@ -122,6 +122,11 @@ def sql(server: Server, *statements: str) -> None:
     finish(start(["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", *commands, server.conninfo()]))
 
 
+def has_jobs(server: Server) -> bool:
+    """Whether distdb is splitting, moving or converting something."""
+    return finish(start(["psql", "-XAt", "--command=SELECT count(*) FROM system.jobs", server.conninfo()])).strip() != "0"
+
+
 def loadtest(binary: Path, server: Server, arguments: list[str], seconds: int) -> Sample:
     """The p99 is that of the most frequent kind of operation, or for TPC-C that of New-Order."""
     times = ["--warm-up", str(WARM_UP_SECONDS), "--duration", str(seconds)]

@@ -8,7 +8,7 @@ PostgreSQL unless noted, which for three nodes has two streaming standbys and wa
   load       pgbench -i, in rows
   read       a point read by 16 clients; all pgbench rows use prepared statements over TCP
   pipeline   point reads, 32 to a pipeline
-  ordered    WHERE aid >= $1 ORDER BY aid LIMIT 20, on a hash table
+  ordered    WHERE aid >= $1 ORDER BY aid LIMIT 20
   join       one row joined to one row by key
   index      5 rows by a secondary index
   insert     a durable INSERT by 64 clients
@@ -71,6 +71,8 @@ ROWS = [*SQL_ROWS, "library", "etcd", "valkey"]
 KEYS = 20_000
 # A turn begins when the servers together use less than this part of a core, or after --settle.
 QUIET_CORES = 0.2
+# A cluster places its `auto` tables every 10 seconds, so they have settled after a longer time without a job.
+PLACED_SECONDS, PLACEMENT_SECONDS_MAX = 12, 900
 
 
 class Run:
@@ -103,6 +105,19 @@ class Run:
             time.sleep(step)
             if sum(server.cpu_seconds() for server in self.servers) - before < QUIET_CORES * step:
                 return
+
+    def wait_for_placement(self) -> None:
+        """The moves after a load pause between their steps, so `settle` would miss them."""
+        if "scalable" not in (self.options.defaults, self.options.before_defaults):
+            return
+        clusters = [server for server in self.servers if server.name.startswith(tuple(servers.SHAPES))]
+        began = last_job = time.monotonic()
+        while time.monotonic() < last_job + PLACED_SECONDS:
+            if last_job > began + PLACEMENT_SECONDS_MAX:
+                raise Failure("the placement does not settle; see system.jobs")
+            time.sleep(0.5)
+            if any(map(clients.has_jobs, clusters)):
+                last_job = time.monotonic()
 
     def fail(self, what: str, failure: Failure) -> None:
         print(f"FAILED: {what}: {failure}", file=sys.stderr, flush=True)
@@ -157,6 +172,7 @@ class Run:
         if scripts:
             table = "CREATE TABLE bench_insert (id bigint PRIMARY KEY, value text NOT NULL)"
             self.each("CREATE TABLE", lambda server: clients.sql(server, table, *SCHEMA))
+            self.wait_for_placement()
             self.each("warming up", lambda server: SCRIPTS["pipeline"][1].run(server, scale, 1))
             with servers.floor(self.machine) as floor:
                 self.servers.insert(1, floor)
@@ -169,6 +185,7 @@ class Run:
             self.measure("TPC-C, transactions", self.tpcc)
         if "sysbench" in rows:
             self.measure("`sysbench prepare`, rows", lambda it, _: sysbench.prepare(it, self.options.table_size))
+            self.wait_for_placement()
             for workload in sysbench.WORKLOADS:
                 self.sysbench(workload)
         self.servers = [it for it in self.servers if it.name == "PostgreSQL" or it.name.startswith("single")]
@@ -188,6 +205,7 @@ class Run:
         """PostgreSQL also has the page cache, which distdb bypasses."""
         scale = 4 * self.options.memory_mib // SCALE_MIB
         self.each("pgbench -i", lambda server: clients.initialize(server, scale))
+        self.wait_for_placement()
         self.each("warming up", lambda server: SCRIPTS["pipeline"][1].run(server, scale, self.options.seconds))
         for title, script in (SCRIPTS[row] for row in ("read", "ordered", "tpcb")):
             self.pgbench(f"{title}, scale {scale}", script, scale)
