@@ -41,13 +41,14 @@ impl<'a> Reader<'a> {
     /// A number that fits `T`.
     #[inline]
     pub fn number<T: TryFrom<u64>>(&mut self) -> Option<T> {
-        let mut number = 0;
-        for shift in (0..u64::BITS).step_by(7) {
+        let (mut number, mut shift) = (0, 0);
+        while shift < u64::BITS {
             let byte = self.byte()?;
             number |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 return T::try_from(number).ok();
             }
+            shift += 7;
         }
         None
     }

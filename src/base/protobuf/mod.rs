@@ -140,7 +140,21 @@ impl<'a> Iterator for Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
+    /// Most fields have one byte for the tag, and one for the value or length. They need no loop.
     fn read(&mut self) -> Option<(u32, Wire<'a>)> {
+        let &[tag @ 8..0x80, short @ 0..0x80, ref rest @ ..] = self.0 else { return self.read_any() };
+        let (tag, length) = (u32::from(tag), usize::from(short));
+        let (value, rest) = match tag & 7 {
+            VARINT => (Wire::Varint(short.into()), rest),
+            DELIMITED if length <= rest.len() => (Wire::Bytes(&rest[..length]), &rest[length..]),
+            _ => return self.read_any(),
+        };
+        self.0 = rest;
+        Some((tag >> 3, value))
+    }
+
+    #[inline(never)]
+    fn read_any(&mut self) -> Option<(u32, Wire<'a>)> {
         let mut reader = varint::Reader(std::mem::take(&mut self.0));
         let tag = reader.number::<u32>().filter(|tag| tag >> 3 != 0)?;
         let value = match tag & 7 {
@@ -201,6 +215,17 @@ mod tests {
             end(start, &mut out);
             assert!(<Vec<u8> as prost::Message>::decode(out.as_slice()).unwrap() == contents, "{length}");
             assert!(Fields(&out).eq([Some((1, Wire::Bytes(&contents)))]), "{length}");
+        }
+    }
+
+    #[test]
+    fn short_fields_are_read_like_all_others() {
+        for [first, second] in (0..=u16::MAX).map(u16::to_le_bytes) {
+            let bytes = [first, second, 1, 2, 3];
+            for length in 0..=bytes.len() {
+                let (mut short, mut any) = (Fields(&bytes[..length]), Fields(&bytes[..length]));
+                assert_eq!((short.read(), short.0), (any.read_any(), any.0), "{bytes:?}");
+            }
         }
     }
 

@@ -55,7 +55,7 @@ pub use task::Task;
 pub use tasks::Tasks;
 
 use crate::base::{boxed::boxed, fiber};
-use std::{future::Future, io, net::SocketAddr, path::Path, time::Duration};
+use std::{future::Future, io, net::SocketAddr, path::Path, task::Waker, time::Duration};
 
 /// What a task is for. Each class has its own queue on a core; when the core is busy its time is divided by shares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -270,6 +270,15 @@ impl Env {
         match self {
             Env::Glommio(handle) => handle.after_turn(stage).await,
             Env::Sim(_) => {}
+        }
+    }
+
+    /// Wakes a task of this core at a stage. That saves the step in which it would only call [`Env::after_turn`].
+    #[inline]
+    pub(crate) fn wake_after_turn(&self, stage: Stage, waker: Waker) {
+        match self {
+            Env::Glommio(handle) => handle.wake_after_turn(stage, waker),
+            Env::Sim(_) => waker.wake(),
         }
     }
 

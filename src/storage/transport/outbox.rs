@@ -1,8 +1,8 @@
 //! What waits to be sent on a connection: one buffer for each class, emptied by one task each.
 //!
 //! Whoever has something to say puts a frame into the buffer of its class and goes on; the class's writer takes the whole
-//! buffer at once, so that what comes together leaves together. Bounds are the business of those who put: each kind of frame
-//! has its own (see `base::limits`).
+//! buffer at the end of the turn, so that what comes together leaves together. Bounds are the business of those who put: each kind
+//! of frame has its own (see `base::limits`).
 //!
 //! Invariant: frames leave in the order in which they were put. The number of buffers taken so far tells whether a frame may
 //! have left ([`Outbox::batch`]).
@@ -12,11 +12,16 @@ use super::{
     event::Event,
     frame::{self, Body},
 };
-use crate::error::Error;
+use crate::{
+    env::{Env, Stage},
+    error::Error,
+};
 use bytes::Bytes;
 use std::{
     cell::{Cell, RefCell},
+    future::poll_fn,
     rc::Rc,
+    task::{Context, Poll, Waker},
 };
 
 /// The room that a buffer begins with.
@@ -31,7 +36,8 @@ pub(super) struct Outbox {
     taken_bytes: Cell<usize>,
     /// Buffers taken.
     taken: Cell<u64>,
-    filled: Event,
+    /// The writer, while it waits for the first frame of a batch.
+    writer: Cell<Option<(Env, Waker)>>,
     emptied: Event,
 }
 
@@ -46,7 +52,14 @@ impl Outbox {
         frame::put(&mut buffer, &body);
         drop(buffer);
         if was_empty {
-            self.filled.notify();
+            self.wake_writer();
+        }
+    }
+
+    /// Not before the end of the turn: other tasks may have more for the same node.
+    fn wake_writer(&self) {
+        if let Some((env, waker)) = self.writer.take() {
+            env.wake_after_turn(Stage::Send, waker);
         }
     }
 
@@ -61,13 +74,19 @@ impl Outbox {
     }
 
     fn take(&self) -> Option<Bytes> {
-        let buffer = self.buffer.take();
+        let mut buffer = self.buffer.borrow_mut();
         if buffer.is_empty() {
             return None;
         }
         self.taken.set(self.taken.get() + 1);
         self.taken_bytes.set(buffer.len());
-        Some(buffer.into())
+        if buffer.capacity() > ROOM_BYTES_MIN {
+            return Some(std::mem::take(&mut *buffer).into());
+        }
+        // A short copy costs less than a new buffer.
+        let batch = Bytes::copy_from_slice(&buffer);
+        buffer.clear();
+        Some(batch)
     }
 }
 
@@ -129,20 +148,24 @@ impl Outboxes {
         self.ended.until(|| (self.writers.get() == 0).then_some(())).await;
     }
 
-    /// Waits until there is something to send, or nothing more to come.
-    pub async fn until_filled(&self, class: Class) {
-        let outbox = self.of(class);
-        let is_over = || self.is_closed() || self.finishing.get();
-        outbox.filled.until(|| (outbox.len() > 0 || is_over()).then_some(())).await;
+    /// For the one writer of a class: waits for something to send; `None` when there is nothing more to come.
+    pub fn take(&self, env: &Env, class: Class) -> impl Future<Output = Option<Bytes>> {
+        poll_fn(move |context| self.poll_take(env, class, context))
     }
 
-    /// Waits for something to send; `None` when there is nothing more to come.
-    pub async fn take(&self, class: Class) -> Option<Bytes> {
-        self.until_filled(class).await;
+    #[inline]
+    fn poll_take(&self, env: &Env, class: Class, context: &Context<'_>) -> Poll<Option<Bytes>> {
+        if self.is_closed() {
+            return Poll::Ready(None);
+        }
         let outbox = self.of(class);
-        let batch = if self.is_closed() { None } else { outbox.take() };
+        let batch = outbox.take();
+        if batch.is_none() && !self.finishing.get() {
+            outbox.writer.set(Some((env.clone(), context.waker().clone())));
+            return Poll::Pending;
+        }
         outbox.emptied.notify();
-        batch
+        Poll::Ready(batch)
     }
 
     /// Waits until less than so many bytes wait. An error when the connection has ended.
@@ -180,7 +203,7 @@ impl Outboxes {
 
     fn wake_all(&self) {
         for outbox in &self.boxes {
-            outbox.filled.notify();
+            outbox.wake_writer();
             outbox.emptied.notify();
         }
     }
@@ -197,5 +220,37 @@ impl Outboxes {
     /// Waits for the end.
     pub async fn until_closed(&self) -> Error {
         self.ended.until(|| self.closed()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::{TaskClass, glommio::block_on};
+
+    #[test]
+    fn the_frames_of_a_turn_leave_together_and_the_writer_ends() {
+        let cancel = |id| Body::Cancel(frame::Cancel { id });
+        let batches = block_on(move |env| async move {
+            let out = Rc::new(Outboxes::default());
+            let (own_env, own_out) = (env.clone(), out.clone());
+            let writer = env.spawn(TaskClass::Replication, async move {
+                let mut batches = Vec::new();
+                while let Some(batch) = own_out.take(&own_env, Class::Control).await {
+                    batches.push(batch.to_vec());
+                }
+                batches
+            });
+            for id in [1, 3] {
+                env.after_turn(Stage::Next).await;
+                out.of(Class::Control).put(cancel(id));
+                env.after_turn(Stage::Replicate).await;
+                out.of(Class::Control).put(cancel(id + 1));
+            }
+            env.after_turn(Stage::Next).await;
+            out.finish();
+            writer.await.unwrap()
+        });
+        assert_eq!(batches, [[1, 2], [3, 4]].map(|ids| ids.map(|id| frame::encode(cancel(id)).to_vec()).concat()));
     }
 }

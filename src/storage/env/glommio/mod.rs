@@ -56,6 +56,7 @@ use std::{
     panic::AssertUnwindSafe,
     path::Path,
     rc::Rc,
+    task::Waker,
     time::{Duration, Instant, SystemTime},
 };
 
@@ -108,6 +109,10 @@ impl Handle {
 
     pub(super) async fn after_turn(&self, stage: Stage) {
         self.0.network.after_turn(stage).await;
+    }
+
+    pub(super) fn wake_after_turn(&self, stage: Stage, waker: Waker) {
+        self.0.network.wake_after_turn(stage, waker);
     }
 
     pub(super) async fn gather(&self) {

@@ -145,11 +145,19 @@ impl Network {
             if self.ended.get() || mem::replace(&mut waits, true) {
                 return Poll::Ready(());
             }
-            self.late[stage as usize].borrow_mut().push(context.waker().clone());
-            self.late_count.update(|count| count + 1);
+            self.wake_after_turn(stage, context.waker().clone());
             Poll::Pending
         })
         .await;
+    }
+
+    #[inline]
+    pub(super) fn wake_after_turn(&self, stage: Stage, waker: Waker) {
+        if self.ended.get() {
+            return waker.wake();
+        }
+        self.late[stage as usize].borrow_mut().push(waker);
+        self.late_count.update(|count| count + 1);
     }
 
     /// Waits for the first turn that begins without urgent work, or after `deadline`.

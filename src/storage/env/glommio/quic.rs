@@ -16,8 +16,9 @@ use quinn::{
 };
 use send_wrapper::SendWrapper;
 use std::{
+    cell::Cell,
     fmt,
-    future::Future,
+    future::{Future, poll_fn},
     io::{self, IoSliceMut},
     net::{SocketAddr, UdpSocket},
     pin::Pin,
@@ -26,7 +27,7 @@ use std::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Poll, Wake, Waker, ready},
+    task::{Context, Poll, Wake, Waker},
     time::Instant,
 };
 
@@ -34,6 +35,34 @@ use std::{
 const SEND_BYTES_MAX: usize = 65_000;
 /// Asked of the kernel for each direction; it may give less. A burst that finds no room is lost and sent again.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
+/// The fewest buffers that a receive offers the kernel. Each costs time to prepare, and most receives find one datagram.
+const BATCH_MIN: usize = 4;
+
+/// What quinn is told about the time. A driver asks several times in each step.
+#[derive(Clone, Copy)]
+enum StepTime {
+    NoStep,
+    Unread,
+    Read(Instant),
+}
+
+thread_local! {
+    static STEP_TIME: Cell<StepTime> = const { Cell::new(StepTime::NoStep) };
+}
+
+/// The time, which stands still during one step of a driver.
+#[inline]
+fn now() -> Instant {
+    match STEP_TIME.get() {
+        StepTime::NoStep => Instant::now(),
+        StepTime::Read(now) => now,
+        StepTime::Unread => {
+            let now = Instant::now();
+            STEP_TIME.set(StepTime::Read(now));
+            now
+        }
+    }
+}
 
 impl Handle {
     /// Opens a UDP port and an endpoint on it.
@@ -55,11 +84,22 @@ impl fmt::Debug for Runtime {
 
 impl quinn::Runtime for Runtime {
     fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        Box::pin(Timer(SendWrapper::new(LazyTimer { timers: self.0.0.network.timers.clone(), deadline, armed: None })))
+        let alarm = SendWrapper::new(Alarm { timers: self.0.0.network.timers.clone(), armed: None });
+        Box::pin(Timer { deadline, wakes: None, alarm })
     }
 
-    fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        self.0.spawn(TaskClass::Replication, future).detach();
+    fn spawn(&self, mut driver: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        let steps = poll_fn(move |context| {
+            STEP_TIME.set(StepTime::Unread);
+            let polled = driver.as_mut().poll(context);
+            STEP_TIME.set(StepTime::NoStep);
+            polled
+        });
+        self.0.spawn(TaskClass::Replication, Box::pin(steps)).detach();
+    }
+
+    fn now(&self) -> Instant {
+        now()
     }
 
     fn wrap_udp_socket(&self, _: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
@@ -69,13 +109,17 @@ impl quinn::Runtime for Runtime {
 
 /// quinn moves its deadline with nearly every packet, mostly later: the deadline is only noted, and the timer armed anew
 /// when it fires too early or would fire too late.
-struct LazyTimer {
-    timers: Rc<timers::Timers>,
+struct Timer {
     deadline: Instant,
-    armed: Option<timers::Timer>,
+    /// When the alarm fires, and which task it wakes.
+    wakes: Option<(Instant, Waker)>,
+    alarm: SendWrapper<Alarm>,
 }
 
-struct Timer(SendWrapper<LazyTimer>);
+struct Alarm {
+    timers: Rc<timers::Timers>,
+    armed: Option<timers::Timer>,
+}
 
 impl fmt::Debug for Timer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -85,16 +129,29 @@ impl fmt::Debug for Timer {
 
 impl AsyncTimer for Timer {
     fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
-        self.0.deadline = deadline;
+        self.deadline = deadline;
     }
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let LazyTimer { timers, deadline, armed } = &mut *self.0;
+        let Timer { deadline, wakes, alarm } = &mut *self;
+        // A timer never fires early, so one whose time has not come is still armed.
+        if let Some((time, waker)) = wakes
+            && now() < *time
+            && *time <= *deadline
+            && waker.will_wake(context.waker())
+        {
+            return Poll::Pending;
+        }
+        let Alarm { timers, armed } = &mut **alarm;
         armed.take_if(|timer| timer.time() > *deadline);
         loop {
-            ready!(Pin::new(armed.get_or_insert_with(|| timers.at(*deadline))).poll(context));
-            *armed = None;
-            if *deadline <= Instant::now() {
+            let timer = armed.get_or_insert_with(|| timers.at(*deadline));
+            if Pin::new(&mut *timer).poll(context).is_pending() {
+                *wakes = Some((timer.time(), context.waker().clone()));
+                return Poll::Pending;
+            }
+            (*armed, *wakes) = (None, None);
+            if *deadline <= now() {
                 return Poll::Ready(());
             }
         }
@@ -136,6 +193,10 @@ struct Socket {
 struct Inner {
     registration: Registration,
     port: Rc<Port>,
+    /// How many buffers the next receive offers.
+    batch: Cell<usize>,
+    /// The last receive filled them all.
+    was_full: Cell<bool>,
 }
 
 impl Drop for Inner {
@@ -153,7 +214,8 @@ impl Socket {
         state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES)?;
         state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES)?;
         let (registration, port) = handle.0.network.register_port(state, socket)?;
-        let inner = SendWrapper::new(Inner { registration, port });
+        let inner =
+            SendWrapper::new(Inner { registration, port, batch: Cell::new(BATCH_MIN), was_full: Cell::new(false) });
         Ok(Socket { inner, waiters: Arc::default(), mtu_max: mtu_max.max(1) })
     }
 }
@@ -176,7 +238,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let Inner { registration, port } = &*self.inner;
+        let Inner { registration, port, .. } = &*self.inner;
         if !port.keep(transmit) {
             port.send();
             if !port.keep(transmit) {
@@ -195,16 +257,25 @@ impl AsyncUdpSocket for Socket {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let Inner { registration, port } = &*self.inner;
-        let readiness = &registration.readiness;
+        let Inner { registration, port, batch, was_full } = &*self.inner;
+        // One batch a step, or a flood would keep the core: quinn's own limit goes by the time, which stands still.
+        if was_full.take() {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let (readiness, offered) = (&registration.readiness, batch.get().min(buffers.len()));
         while readiness.readable.get() {
-            match port.with_socket(|socket| port.state.recv(socket.into(), buffers, meta)) {
+            match port.with_socket(|socket| port.state.recv(socket.into(), &mut buffers[..offered], meta)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => readiness.readable.set(false),
                 Err(error) if is_about_others(error.kind()) => {}
-                result => {
+                Err(error) => return Poll::Ready(Err(error)),
+                Ok(count) => {
                     // What was not filled has emptied the socket; what comes later is a new edge.
-                    readiness.readable.set(!matches!(result, Ok(count) if count < buffers.len()));
-                    return Poll::Ready(result);
+                    readiness.readable.set(count == offered);
+                    was_full.set(count == offered);
+                    // It grows at once and shrinks slowly, since a batch that is too small costs a system call.
+                    batch.set((count * BATCH_MIN).max(offered.saturating_sub(1)).max(BATCH_MIN));
+                    return Poll::Ready(Ok(count));
                 }
             }
         }

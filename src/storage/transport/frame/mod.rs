@@ -73,6 +73,9 @@ impl Decoder {
             {
                 let decoded = Frame::decode(Slice { rest: frame, of: piece });
                 piece.advance(LENGTH_BYTES + frame.len());
+                if piece.is_empty() {
+                    self.pieces.pop_front();
+                }
                 let unreadable = |error| Violation(format!("a frame that cannot be read: {error}"));
                 return decoded.map(|frame| Some(frame.body)).map_err(unreadable);
             }

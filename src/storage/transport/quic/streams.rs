@@ -106,13 +106,9 @@ impl Streams {
 
     async fn write(self: Rc<Streams>, class: Class, mut send: SendStream, _writer: Writer) {
         let out = self.conversation.out();
-        loop {
-            out.until_filled(class).await;
-            // Others may have more to say to the same node.
-            self.env.after_turn(Stage::Send).await;
-            let Some(batch) = out.take(class).await else { break };
+        while let Some(batch) = out.take(&self.env, class).await {
             self.metrics.sent_bytes.add(batch.len() as u64);
-            if send.write_chunk(batch).await.is_err() {
+            if send.write_all_chunks(&mut [batch]).await.is_err() {
                 // The readers will notice, when they have taken what still came.
                 return self.connection.close(code(Code::Protocol), b"a stream was stopped");
             }

@@ -168,7 +168,7 @@ impl Simulated {
 
     async fn write(self: Rc<Simulated>, env: Env, session: Rc<Session>, class: Class, _writer: Writer) {
         let (out, outgoing) = (session.conversation.out(), &session.outgoing[class.index()]);
-        while let Some(mut batch) = out.take(class).await {
+        while let Some(mut batch) = out.take(&env, class).await {
             session.metrics.sent_bytes.add(batch.len() as u64);
             while !batch.is_empty() {
                 let piece = batch.split_to(batch.len().min(PIECE_BYTES));
