@@ -152,6 +152,7 @@ pub fn apply_modifier(value: Value, data_type: DataType, explicit: bool) -> Resu
         return Ok(value);
     }
     match value {
+        Value::Text(text) if fits_as_it_is(&text, data_type) => Ok(Value::Text(text)),
         Value::Text(text) => text::fit(&text, data_type, explicit).map(|fitted| Value::Text(Arc::from(fitted))),
         Value::Bytea(bits) => text::bits::fit(bits, data_type, explicit),
         Value::Numeric(number) => number.fit(data_type).map(Value::Numeric),
@@ -167,6 +168,14 @@ pub fn apply_modifier(value: Value, data_type: DataType, explicit: bool) -> Resu
             None => Ok(other),
         },
     }
+}
+
+/// Whether the bytes of a text show that it needs no cut and no padding.
+fn fits_as_it_is(text: &str, data_type: DataType) -> bool {
+    data_type.length().is_none_or(|length| match data_type.kind {
+        TypeKind::Bpchar => text.len() == length && text.is_ascii(),
+        _ => text.len() <= length,
+    })
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ pub(crate) fn fit(text: &str, data_type: DataType, cast: bool) -> Result<String>
     let Some(length) = data_type.length() else {
         return Ok(text.to_owned());
     };
-    let cut = text.char_indices().nth(length).map(|(at, _)| at);
+    let cut = if text.len() > length { text.char_indices().nth(length).map(|(at, _)| at) } else { None };
     if let Some(at) = cut {
         if !cast && text[at..].bytes().any(|byte| byte != b' ') {
             let message = format!("value too long for type {data_type}");
@@ -74,11 +74,10 @@ pub(crate) fn fit(text: &str, data_type: DataType, cast: bool) -> Result<String>
         }
         return Ok(text[..at].to_owned());
     }
-    let mut fitted = text.to_owned();
-    if data_type.kind == TypeKind::Bpchar {
-        let missing = length - text.chars().count();
-        fitted.extend(std::iter::repeat_n(' ', missing));
-    }
+    let missing = if data_type.kind == TypeKind::Bpchar { length - text.chars().count() } else { 0 };
+    let mut fitted = String::with_capacity(text.len() + missing);
+    fitted.push_str(text);
+    fitted.extend(std::iter::repeat_n(' ', missing));
     Ok(fitted)
 }
 

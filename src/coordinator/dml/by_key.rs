@@ -13,10 +13,12 @@ use crate::{
         write::{batch_for, route_writes, send_writes},
     },
     error::{Effect, Error, Result},
+    fragment::row_change::change_directly,
     kv::{outcome_unknown, vouched},
     rpc::{
         Reread,
         calls::{ChangeByProgram, CommitByProgram},
+        direct::DirectCall,
         own_rows::OwnRow,
         row_change::{ChangeRef, RowStep, RowWriter, StepOutcome, is_unknown_program},
     },
@@ -90,14 +92,17 @@ impl Run<'_> {
 
     /// Changes the row in the session's transaction.
     async fn change(&self, execution: &mut Execution<'_>) -> Result<Applied> {
-        let router = execution.connection.core.shard.router();
-        // The caller of a nested statement may write the row again under the same statement number.
-        let wants_row = execution.state.depth == 0 && router.local_core(self.tablet) != Some(router.core());
-        let call = ChangeByProgram { step: self.step.clone(), writer: self.begin(execution), wants_row };
-        let (id, statement) = (call.writer.transaction, call.writer.view.statement);
-        let StepOutcome { applied, remote, moved, row } = {
-            let changing = std::pin::pin!(execution.connection.core.shard.router().call(self.tablet, call));
-            execution.connection.cancel.race(changing).await?
+        let mut writer = self.begin(execution);
+        let (router, cancel) = (execution.connection.core.shard.router(), &execution.connection.cancel);
+        let (id, statement) = (writer.transaction, writer.view.statement);
+        let StepOutcome { applied, remote, moved, row } = match DirectCall::to(router, self.tablet) {
+            Some(call) => cancel.race(change_directly(call, (&self.program.change, &self.step), &mut writer)).await?,
+            None => {
+                // The caller of a nested statement may write the row again under the same statement number.
+                let wants_row = execution.state.depth == 0;
+                let call = ChangeByProgram { step: self.step.clone(), writer: Box::new(writer), wants_row };
+                cancel.race(std::pin::pin!(router.call(self.tablet, call))).await?
+            }
         };
         if let Some(value) = row {
             let row = OwnRow { statement, key: self.step.key.clone(), value };
@@ -122,7 +127,7 @@ impl Run<'_> {
     }
 
     /// Numbers the statement, and notes what must be known of it even if the call fails.
-    fn begin(&self, execution: &mut Execution<'_>) -> Box<RowWriter> {
+    fn begin(&self, execution: &mut Execution<'_>) -> RowWriter {
         let view = execution.read_view();
         let (lock_timeout, is_latest) = (execution.connection.lock_timeout(), reads_latest(execution));
         let follower = vouched::follower(execution.connection.core.shard.kv(), self.tablet);
@@ -132,7 +137,7 @@ impl Run<'_> {
         open.note_undoable_read(self.tablet, || self.read());
         let tables = open.reading_tables(open.table_use(&self.program.change.table).into_iter().collect());
         let (transaction, may_move) = (open.id(), open.has_read_nothing());
-        Box::new(RowWriter { transaction, view, tables, lock_timeout, may_move, follower, is_latest })
+        RowWriter { transaction, view, tables, lock_timeout, may_move, follower, is_latest }
     }
 
     /// What it has read. A scan is narrower than the key: it ignores changes of a row that fails the filter.

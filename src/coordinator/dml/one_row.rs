@@ -8,20 +8,30 @@ use super::{
 };
 use crate::{
     base::{
-        batch::Batch, boxed::boxed, features::Feature, ids::TabletId, sqlstate::SqlState, value::Value, write::Write,
+        batch::{Batch, Column, ColumnData, Strings},
+        boxed::boxed,
+        convert::number,
+        features::Feature,
+        ids::TabletId,
+        sqlstate::SqlState,
+        value::Value,
+        write::Write,
     },
     catalog::{Catalog, Table, index_keyspace},
     coordinator::execution::{
-        Execution,
+        Execution, host,
         nested::{deeper, held_rows::before_effect},
         query::kept::Kept,
         write::{batch_for, deliver_writes, layout},
     },
     error::{Error, Result},
     kv::{DeferredRow, outcome_unknown},
-    rpc::calls::{BufferWrites, CommitOne, CommitResult, TryWrites},
+    rpc::{
+        calls::{BufferWrites, CommitOne, CommitResult, TryWrites},
+        direct::DirectCall,
+    },
     sql::{
-        expr::{Context, Expr, constant},
+        expr::{Context, Expr, constant, host::HostCall},
         plan::{Body, Insert, Node, Statement, write::WritePlan},
         program::InsertProgram,
     },
@@ -39,7 +49,13 @@ pub fn changed_one(statement: &Statement, returned: Vec<Value>) -> (u64, Kept) {
     if returned.is_empty() {
         return (1, Kept::default());
     }
-    let mut batch = Batch::new(statement.fields.iter().map(|field| field.data_type));
+    let columns = statement.fields.iter().zip(&returned).map(|(field, value)| match value {
+        Value::Text(text) if field.data_type.kind.is_textual() && !field.data_type.array => {
+            Column { data: ColumnData::Text(Strings::with_capacity(1, text.len())), nulls: None }
+        }
+        _ => Column::with_capacity(field.data_type, 1),
+    });
+    let mut batch = Batch { rows: 0, columns: columns.collect() };
     batch.push_row(returned);
     (1, Kept::of(batch))
 }
@@ -78,8 +94,26 @@ pub async fn insert_row(
 async fn new_row(execution: &mut Execution<'_>, program: &InsertProgram, context: &Context) -> Result<Vec<Value>> {
     match program.plain_row(context) {
         Some(row) => Ok(row),
-        None => boxed(execution.evaluate(|| program.values.iter().map(|it| constant(it, context)).collect())).await,
+        None => boxed(row_with_effects(execution, program, context)).await,
     }
+}
+
+async fn row_with_effects(
+    execution: &mut Execution<'_>,
+    program: &InsertProgram,
+    context: &Context,
+) -> Result<Vec<Value>> {
+    let Some(mut row) = program.row_before_draws(context) else {
+        return execution.evaluate(|| program.values.iter().map(|it| constant(it, context)).collect()).await;
+    };
+    execution.connection.cancel.check()?;
+    let runtime = host::runtime(execution)?;
+    for &(position, call) in &program.draws {
+        let drawn = runtime.serve(execution, HostCall::Sequence(call)).await?;
+        row[position] = number(&drawn, program.values[position].data_type().kind)?;
+    }
+    execution.connection.core.shard.env().yield_if_needed().await;
+    Ok(row)
 }
 
 /// [`writes_of`] a row that is going to be inserted.
@@ -186,9 +220,10 @@ async fn buffer(
         return boxed(try_writes(execution, tablet, call)).await;
     }
     let call = BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected };
-    let buffered = {
-        let buffering = std::pin::pin!(execution.connection.core.shard.router().call(tablet, call));
-        execution.connection.cancel.race(buffering).await
+    let (router, cancel) = (execution.connection.core.shard.router(), &execution.connection.cancel);
+    let buffered = match DirectCall::to(router, tablet) {
+        Some(direct) => cancel.race(direct.buffer_writes(call)).await,
+        None => cancel.race(std::pin::pin!(router.call(tablet, call))).await,
     };
     buffered.inspect_err(|_| execution.transaction().note_only_call_failed(Some(tablet)))?;
     execution.transaction().add_participants([tablet]);

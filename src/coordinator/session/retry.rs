@@ -57,11 +57,13 @@ pub(super) async fn run_with_retries(
     let mut is_checked = session.connection.shared_catalog_version() == Some(session.state.admission.catalog())
         && statement.multi_use == MultiUse::None;
     loop {
-        let values_now = if retry.is_possible() { values.clone() } else { std::mem::take(values) };
         let attempt = match retry.is_read {
-            true => attempt_read(session, prepared, &statement, values_now, retry.restarts()).await,
-            false if std::mem::take(&mut is_checked) => attempt_change(session, prepared, &statement, values_now).await,
-            false => boxed(admit_and_change(session, prepared, values_now)).await,
+            true => {
+                let values = if retry.is_possible() { values.clone() } else { std::mem::take(values) };
+                attempt_read(session, prepared, &statement, values, retry.restarts()).await
+            }
+            false if std::mem::take(&mut is_checked) => attempt_change(session, prepared, &statement, values).await,
+            false => boxed(admit_and_change(session, prepared, values)).await,
         };
         let Err(error) = attempt else { return attempt };
         session.state.take_cursors();
@@ -81,9 +83,9 @@ pub(super) async fn run_with_retries(
 }
 
 /// Attempts a change with the plan that fits the catalog and the snapshot as they are now.
-async fn admit_and_change(session: &mut Session, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
+async fn admit_and_change(session: &mut Session, prepared: &Prepared, values: &mut Vec<Value>) -> Result<Started> {
     let entry = session.entry(Clock::Inherited);
-    let statement = admit(&mut session.execution(), prepared.plan(), &values, entry).await?;
+    let statement = admit(&mut session.execution(), prepared.plan(), values, entry).await?;
     attempt_change(session, prepared, &statement, values).await
 }
 

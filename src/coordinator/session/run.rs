@@ -36,12 +36,13 @@ use crate::{
     error::Result,
     sql::{
         self,
+        expr::Context,
         parse::Tree,
         plan::{Body, Explain},
         utility::Utility,
     },
 };
-use std::{ops::ControlFlow, rc::Rc};
+use std::{ops::ControlFlow, rc::Rc, sync::Arc};
 
 /// What `fetch` continues.
 pub enum Run {
@@ -114,33 +115,41 @@ fn forget_last_statement(session: &mut Session) {
     }
 }
 
-/// INSERT, UPDATE, DELETE or DDL. All of the change happens here; the rows of RETURNING are kept for `fetch`.
+/// INSERT, UPDATE, DELETE or DDL. All of the change happens here; the rows of RETURNING are kept for `fetch`. It leaves `values` for
+/// the next attempt.
 pub(super) async fn attempt_change(
     session: &mut Session,
     prepared: &Prepared,
     statement: &Admitted,
-    values: Vec<Value>,
+    values: &mut Vec<Value>,
 ) -> Result<Started> {
     if let Body::Explain(explain) = &statement.body {
-        let started = start_explain(session, explain, values, prepared).await?;
+        let started = start_explain(session, explain, values.clone(), prepared).await?;
         return after_lock::after_statement(session, true).await.map(|()| started);
     }
     if let Body::Utility(Utility::Copy(copy)) = &statement.body {
-        return boxed(begin_copy(session, copy, values)).await;
+        return boxed(begin_copy(session, copy, values.clone())).await;
     }
     let (tag, batches) = if let Body::Define(_) = &statement.body {
-        (boxed(define(session, prepared, &values)).await?, None)
+        (boxed(define(session, prepared, values)).await?, None)
     } else if !statement.body.is_change() {
-        boxed(run_writing_query(session, prepared, statement, values)).await?
+        boxed(run_writing_query(session, prepared, statement, values.clone())).await?
     } else {
         session.connection.check_writable(statement.body.command())?;
-        let context = statement_context(&mut session.execution(), statement, values).await?;
+        let lends_values = statement.subplans.is_empty() && !statement.reads_sizes;
+        let context = match lends_values {
+            true => session.execution().context(std::mem::take(values)),
+            false => statement_context(&mut session.execution(), statement, values.clone()).await?,
+        };
         if statement.program.is_some() || session.state.admission.has_old_clock() {
             let catalog = session.state.admission.catalog();
             session.execution().begin_plan_checks(catalog);
         }
         let changed = run_statement(&mut session.execution(), statement, &context).await;
         session.execution().end_plan_checks();
+        if lends_values {
+            *values = take_parameters(session, context);
+        }
         let (rows, batches) = changed?;
         let tag = Tag::counted(statement.body.command(), rows);
         (tag, (!statement.fields.is_empty()).then_some(batches))
@@ -151,6 +160,19 @@ pub(super) async fn attempt_change(
     let Some(batches) = batches else { return Ok(Started::Command(tag)) };
     session.run = Run::Rows { batches, tag };
     Ok(Started::Rows(prepared.fields_of(statement)))
+}
+
+/// The parameters of a change that has run. They are copied if anything can still evaluate them, such as a recorded read.
+#[inline]
+fn take_parameters(session: &mut Session, context: Arc<Context>) -> Vec<Value> {
+    let Some(running) = session.state.context.as_mut().filter(|running| Arc::ptr_eq(running, &context)) else {
+        return context.parameters.clone();
+    };
+    drop(context);
+    match Arc::get_mut(running) {
+        Some(only) => std::mem::take(&mut only.parameters),
+        None => running.parameters.clone(),
+    }
 }
 
 /// DDL. Some commits by itself, which must not end the settings of the statements around it.

@@ -7,6 +7,7 @@ use super::{
     },
     activity::{Client, SessionActivity},
     cancel::Cancel,
+    facts::RecentFacts,
     locks::{advisory::AdvisoryLocks, granted::Granted},
     notices::Notices,
     preemptible::Preemptible,
@@ -81,8 +82,8 @@ pub struct Connection {
     pub lags: bool,
     /// It has written to a multi-leader table, which no rollback undoes.
     pub has_written_replicas: bool,
-    /// What expressions may know of the session, with the version of the settings and the definer that it was made for.
-    pub(super) facts: Option<((u64, Option<RoleId>), Arc<SessionFacts>)>,
+    /// What expressions may know of the session.
+    pub(super) facts: RecentFacts,
     pub notices: Rc<Notices>,
     pub cancel: Rc<Cancel>,
     pub activity: Rc<SessionActivity>,
@@ -150,7 +151,7 @@ impl Connection {
             transaction: None,
             lags: false,
             has_written_replicas: false,
-            facts: None,
+            facts: RecentFacts::default(),
             notices: Notices::new(core.shard.scratch().budget(), warning),
             cancel,
             activity,
@@ -506,14 +507,14 @@ impl Connection {
 
     /// What [`Connection::facts`] gives, unless that has to be made anew.
     pub fn current_facts(&self) -> Option<&Arc<SessionFacts>> {
-        let (made_for, facts) = self.facts.as_ref()?;
+        let facts = self.facts.get((self.settings.version(), self.definer))?;
         let has_catalog = match self.catalog_change() {
             Some(change) => Arc::ptr_eq(&change.current, &facts.catalog),
             None if self.temporary.has_catalog() => Arc::ptr_eq(&self.catalog(), &facts.catalog),
             // Without taking a share of it: all cores count its shares in one place.
             None => self.core.shard.transactions().with_catalog(|catalog| std::ptr::eq(catalog, &*facts.catalog)),
         };
-        (*made_for == (self.settings.version(), self.definer) && has_catalog).then_some(facts)
+        has_catalog.then_some(facts)
     }
 
     /// The part of the context that changes only with settings; made anew when one did.
@@ -538,7 +539,7 @@ impl Connection {
             database_id: self.database,
             catalog: catalog.clone(),
         });
-        self.facts = Some(((version, self.definer), facts.clone()));
+        self.facts.insert((version, self.definer), self.settings.values_version(), facts.clone());
         facts
     }
 

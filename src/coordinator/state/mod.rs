@@ -7,6 +7,7 @@ pub mod cancel;
 pub mod connection;
 pub(crate) mod constraints;
 pub(crate) mod drawn;
+mod facts;
 pub mod holds;
 pub mod locks;
 pub(crate) mod notices;

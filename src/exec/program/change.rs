@@ -3,7 +3,10 @@
 //! Its expressions name the row's stored positions, and behind those the arguments. They are immutable and contain no constant, so
 //! they need nothing of the session, and statements that differ only in their values have the same change.
 
-use super::scalar::{Scope, in_one_slice};
+use super::{
+    integers,
+    scalar::{Scope, in_one_slice, is_leaf},
+};
 use crate::{
     base::{
         row::{self, RowReader},
@@ -25,6 +28,9 @@ use std::{
 
 /// Longer rows and results take the general plan, which accounts for their memory and yields.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// A longer row is changed in a fiber, whatever the expressions are.
+const BRIEF_ROW_BYTES_MAX: usize = 4 << 10;
 
 static NO_SESSION: LazyLock<Context> = LazyLock::new(Context::default);
 
@@ -71,7 +77,12 @@ impl Results {
     }
 
     /// The values of RETURNING; `None` if a constraint is violated.
+    #[inline]
     pub fn of(&self, scope: Scope<'_>) -> Option<Vec<Value>> {
+        if self.checks.is_empty() && self.returning.is_empty() { Some(Vec::new()) } else { self.evaluate(scope) }
+    }
+
+    fn evaluate(&self, scope: Scope<'_>) -> Option<Vec<Value>> {
         self.check(scope)?;
         scope.values(&self.returning).filter(|values| is_short(values))
     }
@@ -106,6 +117,8 @@ pub struct CompiledChange {
     replaced: Vec<usize>,
     /// Changing an existing row may change index entries.
     changes_entries: bool,
+    /// For an existing row it only copies values and computes with integers, which cannot take long.
+    is_brief: bool,
     /// Some of its writes may belong to other tablets than the row's.
     pub may_spread: bool,
 }
@@ -119,6 +132,7 @@ impl CompiledChange {
         };
         let mut read = BTreeSet::new();
         let expressions = values.iter().chain(&code.filter).chain(&code.results.checks).chain(&code.results.returning);
+        let is_simple = expressions.clone().all(|it| is_leaf(it) || integers::kind_of(it).is_some());
         expressions.for_each(|expression| add_columns(expression, &mut read));
         let reads = read.into_iter().filter_map(|at| Some((at, table.columns.get(at)?.data_type))).collect();
         let replaced =
@@ -129,7 +143,8 @@ impl CompiledChange {
         };
         let changes_entries = table.indexes.iter().any(is_changed);
         let may_spread = table.indexes.iter().any(|index| index.is_global() && (code.inserts || is_changed(index)));
-        CompiledChange { table, code, id: OnceLock::new(), reads, replaced, changes_entries, may_spread }
+        let is_brief = is_simple && !changes_entries;
+        CompiledChange { table, code, id: OnceLock::new(), reads, replaced, changes_entries, is_brief, may_spread }
     }
 
     /// Applies it to the row at a user key. `writes` is empty, and stays so unless the row is changed.
@@ -141,16 +156,19 @@ impl CompiledChange {
         writes: &mut Vec<Write>,
     ) -> Applied {
         let scope = Scope { row: &[], arguments, context: &NO_SESSION };
-        let applied = in_one_slice(|| match row {
+        let applied = match row {
             Some(row) if row.len() > VALUE_BYTES_MAX => None,
-            Some(row) => self.change((key, row), scope, keyspace, writes),
-            None if self.code.inserts => {
+            Some(row) if self.is_brief && row.len() <= BRIEF_ROW_BYTES_MAX => {
+                self.change((key, row), scope, keyspace, writes)
+            }
+            Some(row) => in_one_slice(|| self.change((key, row), scope, keyspace, writes)),
+            None if self.code.inserts => in_one_slice(|| {
                 let scope = self.proposed(scope)?;
                 writes.extend(Layout::new(&self.table, keyspace).insert(scope.row, 0).ok()?);
                 self.code.results.of(scope).map(Applied::Changed)
-            }
+            }),
             None => Some(Applied::Unchanged),
-        });
+        };
         applied.unwrap_or_else(|| {
             writes.clear();
             Applied::GaveUp
@@ -205,7 +223,7 @@ impl CompiledChange {
                     writes.extend(layout.update(key, &before, &values).ok()?);
                 } else {
                     let row = row::replace_columns(row, table.version, &self.replaced, &values)?;
-                    writes.push(Write { key: key.to_vec(), kind: WriteKind::Put(row) });
+                    *writes = vec![Write { key: key.to_vec(), kind: WriteKind::Put(row) }];
                 }
             }
         }

@@ -4,6 +4,7 @@ use crate::{
     base::{datetime::tzdb, limits, sqlstate::SqlState},
     error::Error,
 };
+use std::sync::LazyLock;
 
 /// How a value is checked and shown.
 #[derive(Clone, Copy, Debug)]
@@ -231,7 +232,12 @@ pub const DEFINITIONS: &[Definition] = &[
 ];
 
 pub fn definition(name: &str) -> Option<&'static Definition> {
-    DEFINITIONS.iter().chain(super::FOR_TOOLS).find(|definition| definition.name.eq_ignore_ascii_case(name))
+    static BY_LENGTH: LazyLock<Vec<Vec<&'static Definition>>> = LazyLock::new(|| {
+        let all = DEFINITIONS.iter().chain(super::FOR_TOOLS);
+        let longest = all.clone().map(|it| it.name.len()).max().unwrap_or(0);
+        (0..=longest).map(|length| all.clone().filter(|it| it.name.len() == length).collect()).collect()
+    });
+    BY_LENGTH.get(name.len())?.iter().copied().find(|definition| definition.name.eq_ignore_ascii_case(name))
 }
 
 /// Whether a node without the feature `integrity_checks` would refuse every session that has this setting stored.

@@ -25,7 +25,7 @@ pub mod ranges;
 pub mod records;
 mod reread;
 mod row;
-mod row_change;
+pub mod row_change;
 mod runner;
 pub mod saved_hops;
 mod scans;

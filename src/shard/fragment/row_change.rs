@@ -1,12 +1,13 @@
 //! Runs write programs at the tablets of their rows.
 
 use crate::{
-    base::{hash::HashMap, value::Value, write::Write},
+    base::{boxed::Boxed, hash::HashMap, value::Value, write::Write},
     catalog::index_keyspace::tablet_of_key,
     error::Result,
     rpc::{
         Handling, Response,
         calls::{ChangeByProgram, CommitByProgram, FragmentReply},
+        direct::DirectCall,
         own_rows::OWN_ROW_BYTES_MAX,
         row_change::{ChangeRef, RowStep, RowWriter, StepOutcome, unknown_program},
     },
@@ -31,16 +32,41 @@ pub(super) struct Run {
     arguments: Vec<Value>,
 }
 
+/// The same with borrowed parts.
+#[derive(Clone, Copy)]
+struct Step<'a> {
+    tablet: &'a Tablet,
+    change: &'a CompiledChange,
+    key: &'a [u8],
+    arguments: &'a [Value],
+}
+
+/// Makes the call [`ChangeByProgram`] for a step of the program `change`.
+pub fn change_directly<'a>(
+    call: DirectCall<'a>,
+    (change, step): (&'a CompiledChange, &'a RowStep),
+    caller: &'a mut RowWriter,
+) -> Boxed<'a, Result<StepOutcome>> {
+    Box::pin(async move {
+        let step = Step { tablet: &call.tablet, change, key: &step.key, arguments: &step.arguments };
+        call.router.set_expected(&mut caller.view, call.tablet.id);
+        let outcome = step.change(step.begin(caller)?, caller, false).await;
+        if outcome.is_ok() {
+            call.router.note_open(caller.transaction, call.tablet.id);
+        }
+        outcome
+    })
+}
+
 impl KnownChanges {
     /// Starts [`ChangeByProgram`]. It registers the transaction at once, so that calls take effect in their order.
     pub fn change(&self, tablet: Tablet, call: ChangeByProgram) -> Result<Handling<Response>> {
         let (run, caller) = (self.resolve(tablet, call.step)?, call.writer);
-        let writer =
-            run.tablet.begin_writer(caller.transaction, caller.view.statement, &caller.view, caller.lock_timeout)?;
-        run.tablet.transactions.check_plan(&caller.tables).map_err(|failure| run.tablet.error(failure))?;
-        Ok(Handling::pending(run.change(writer, caller, call.wants_row), |it| {
-            Response::Fragment(FragmentReply::ChangeByProgram(it))
-        }))
+        let (writer, wants_row) = (run.step().begin(&caller)?, call.wants_row);
+        Ok(Handling::Pending(Box::pin(async move {
+            let outcome = run.step().change(writer, &caller, wants_row).await;
+            outcome.map(|it| Response::Fragment(FragmentReply::ChangeByProgram(it)))
+        })))
     }
 
     /// Starts [`CommitByProgram`].
@@ -85,11 +111,31 @@ impl KnownChanges {
 }
 
 impl Run {
-    async fn change(self, writer: Writer, caller: Box<RowWriter>, wants_row: bool) -> Result<StepOutcome> {
+    fn step(&self) -> Step<'_> {
+        Step { tablet: &self.tablet, change: &self.change, key: &self.key, arguments: &self.arguments }
+    }
+
+    /// Adds this tablet's writes for a row to `writes`, and returns those of other tablets.
+    #[inline]
+    pub fn apply(&self, row: Option<&[u8]>, writes: &mut Vec<Write>) -> (Applied, Vec<Write>) {
+        self.step().apply(row, writes)
+    }
+}
+
+impl Step<'_> {
+    #[inline]
+    fn begin(&self, caller: &RowWriter) -> Result<Writer> {
+        let tablet = self.tablet;
+        let writer =
+            tablet.begin_writer(caller.transaction, caller.view.statement, &caller.view, caller.lock_timeout)?;
+        tablet.transactions.check_plan(&caller.tables).map(|()| writer).map_err(|failure| tablet.error(failure))
+    }
+
+    async fn change(&self, writer: Writer, caller: &RowWriter, wants_row: bool) -> Result<StepOutcome> {
         let (snapshot, vouch) =
             (caller.view.snapshot, Vouch { follower: caller.follower, is_latest: caller.is_latest });
         let (may_move, looks_first) = (caller.may_move, self.change.code.looks_first);
-        let row = LockedRow { key: &self.key, snapshot, tables: &caller.tables, may_move, looks_first, vouch };
+        let row = LockedRow { key: self.key, snapshot, tables: &caller.tables, may_move, looks_first, vouch };
         let apply = |row: Option<&[u8]>, writes: &mut Vec<Write>| {
             let (applied, remote) = self.apply(row, writes);
             let own = writes.iter().rfind(|write| wants_row && write.key == self.key).and_then(Write::value);
@@ -99,12 +145,11 @@ impl Run {
         Ok(StepOutcome { applied, remote, moved, row })
     }
 
-    /// Adds this tablet's writes for a row to `writes`, and returns those of other tablets.
-    pub fn apply(&self, row: Option<&[u8]>, writes: &mut Vec<Write>) -> (Applied, Vec<Write>) {
+    fn apply(&self, row: Option<&[u8]>, writes: &mut Vec<Write>) -> (Applied, Vec<Write>) {
         self.tablet.transactions.with_catalog(|catalog| {
             let table = &*self.change.table;
             let Some(keyspace) = catalog.keyspace(table.keyspace) else { return (Applied::GaveUp, Vec::new()) };
-            let applied = self.change.apply((&self.key, row), &self.arguments, keyspace, writes);
+            let applied = self.change.apply((self.key, row), self.arguments, keyspace, writes);
             if !self.change.may_spread {
                 return (applied, Vec::new());
             }

@@ -16,6 +16,7 @@ pub mod batch;
 pub mod calls;
 pub mod codec;
 pub(crate) mod decisions;
+pub mod direct;
 mod handling;
 mod lock_wait;
 pub(crate) mod mailbox;

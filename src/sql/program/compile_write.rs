@@ -21,7 +21,8 @@ use crate::{
             Expr,
             evaluate::own_volatility,
             function::{Function, Volatility},
-            functions::locks::waits_for_update,
+            functions::{locks::waits_for_update, sequences::plain_draw},
+            host::SequenceCall,
         },
         modify::unique_positions,
         plan::{
@@ -183,6 +184,7 @@ fn insert(table: &Arc<Table>, input: &Node, results: Results, parents: Vec<Paren
         parents.is_empty() && results.returning.is_empty() && (is_scalar || values.iter().all(only_draws));
     Some(Program::Insert(Arc::new(InsertProgram {
         may_be_held,
+        draws: if is_scalar { Vec::new() } else { draws_of(&values) },
         table: table.clone(),
         values,
         is_scalar,
@@ -190,6 +192,14 @@ fn insert(table: &Arc<Table>, input: &Node, results: Results, parents: Vec<Paren
         results,
         parents,
     })))
+}
+
+/// See [`InsertProgram::draws`]. The other values are computed first and a draw may wait, so they must not read the clock.
+fn draws_of(values: &[Expr]) -> Vec<(usize, SequenceCall)> {
+    if !values.iter().all(|value| plain_draw(value).is_some() || is_scalar(value) && !any(value, &reads_clock)) {
+        return Vec::new();
+    }
+    values.iter().enumerate().filter_map(|(position, value)| Some((position, plain_draw(value)?))).collect()
 }
 
 fn upsert(

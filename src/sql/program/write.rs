@@ -8,7 +8,7 @@ use super::{
 use crate::{
     base::{ids::TabletId, value::Value},
     catalog::{Keyspace, Table},
-    sql::expr::{Context, Expr},
+    sql::expr::{Context, Expr, host::SequenceCall},
 };
 use std::sync::Arc;
 
@@ -20,6 +20,8 @@ pub struct InsertProgram {
     pub values: Vec<Expr>,
     /// Computing them has no side effects.
     pub(super) is_scalar: bool,
+    /// The positions that take the next value of a sequence, ascending. Empty unless all other values are free of side effects.
+    pub draws: Vec<(usize, SequenceCall)>,
     /// Its foreign keys, in the order in which they are checked.
     pub parents: Vec<Parent>,
     /// It has no volatile value and no foreign key.
@@ -33,6 +35,20 @@ impl InsertProgram {
     /// The row, if that takes no waiting and has no side effects.
     pub fn plain_row(&self, context: &Context) -> Option<Vec<Value>> {
         if self.is_scalar { constants(&self.values, context) } else { None }
+    }
+
+    /// The row with NULL in place of its draws. After `None` the general evaluator must compute all values in their order.
+    pub fn row_before_draws(&self, context: &Context) -> Option<Vec<Value>> {
+        let (scope, mut draws) = (Scope { row: &[], arguments: &[], context }, self.draws.iter().peekable());
+        draws.peek()?;
+        in_one_slice(|| {
+            let mut row = Vec::with_capacity(self.values.len());
+            for (position, value) in self.values.iter().enumerate() {
+                let is_drawn = draws.next_if(|draw| draw.0 == position).is_some();
+                row.push(if is_drawn { Value::Null } else { scope.value(value)? });
+            }
+            Some(row)
+        })
     }
 
     /// Checks the row's CHECK constraints, and gives the values of RETURNING. After `None` the general plan must insert it.

@@ -42,6 +42,18 @@ pub fn draws_value(function: Function) -> bool {
     function.entry().is_some_and(|entry| matches!(entry.signature.name, "nextval" | IDENTITY_VALUE))
 }
 
+/// The host call of an expression that is just the next value of a known sequence, as any integer type.
+pub fn plain_draw(expr: &Expr) -> Option<SequenceCall> {
+    let drawn = match expr {
+        Expr::Cast { operand, to, .. } if to.kind.is_integer() && !to.array => &**operand,
+        other => other,
+    };
+    let Expr::Call { function, arguments, .. } = drawn else { return None };
+    let [Expr::Literal { value: Value::Oid(oid), .. }] = &arguments[..] else { return None };
+    let checks_privileges = function.entry()?.signature.name != IDENTITY_VALUE;
+    draws_value(*function).then_some(SequenceCall::Next { oid: *oid, checks_privileges, wanted: 1 })
+}
+
 /// One column of `SELECT * FROM sequence`.
 pub fn column_value(oid: u32, position: i32, data_type: DataType) -> Result<Expr> {
     let position = Expr::Literal { value: Value::Int4(position), data_type: DataType::of(TypeKind::Int4) };

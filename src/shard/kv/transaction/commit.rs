@@ -21,7 +21,7 @@ use crate::{
     env::TaskClass,
     error::{Effect, Error, Result},
     kv::Kv,
-    rpc::calls,
+    rpc::{calls, direct::DirectCall},
     txn::Decision,
 };
 use std::{cell::RefCell, collections::BTreeMap, fmt, time::Duration};
@@ -49,7 +49,10 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp
         // Only a prepare takes a reserved timestamp.
         1 if !validates => {
             let tablet = transaction.participants.first().copied().unwrap_or_default();
-            let committed = kv.router().call(tablet, calls::CommitTransaction { transaction: id }).await;
+            let committed = match DirectCall::to(kv.router(), tablet) {
+                Some(direct) => direct.commit(id).await,
+                None => kv.router().call(tablet, calls::CommitTransaction { transaction: id }).await,
+            };
             if committed.as_ref().is_err_and(|error| error.effect() != Effect::NotDone) {
                 resolve_in_background(kv, id, vec![tablet]);
             }
