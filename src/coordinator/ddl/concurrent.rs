@@ -8,7 +8,7 @@
 //! 3. The index becomes valid. It gets a new `completed` oid, so transactions with an older snapshot do not read it.
 //!
 //! Both locks yield: while they wait for a long transaction, new writers go on. A change of placement and an automatic rebuild
-//! also wait for the READ COMMITTED sessions that use the table (`paused_lock.rs`).
+//! on an `auto` table also wait for the READ COMMITTED sessions that use the table (`paused_lock.rs`).
 //!
 //! After a failure the index stays in the catalog as invalid, as in PostgreSQL.
 //!
@@ -20,14 +20,15 @@ use super::{
         change_parameters, change_table, current_table, free_name, has_other_writers, is_name_taken, next_oid,
         replace_table,
     },
+    fill::{RowMaker, all_rows, with_only_index},
     index::{declare_index, next_number, place_of, repoint_foreign_keys, stored_method},
-    index_placement::{Alteration, KeyspaceChange},
+    index_placement::{Alteration, KeyspaceChange, wants_keyspace},
     lock::{lock_in, lock_yielding},
     paused_lock::lock_paused,
-    require_application_sql,
+    require_application_sql, sample,
 };
 use crate::{
-    base::{features::Feature, ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
+    base::{boxed::boxed, features::Feature, ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
     catalog::{Index, IndexMethod, IndexPlacement, IndexState, Table, TableKind},
     coordinator::{execution::Execution, jobs::pause::Pause},
     error::{Error, Result},
@@ -99,9 +100,30 @@ pub async fn lock(execution: &mut Execution<'_>, id: TableId, step: Step) -> Res
     }
 }
 
-/// The statement holds the locks.
+/// Whether CREATE INDEX CONCURRENTLY scans the table for the bounds of a new keyspace. It keeps writers out only after that.
+pub fn samples_first(execution: &Execution<'_>, id: TableId, index: &Index) -> bool {
+    current_table(execution, id).is_ok_and(|table| {
+        is_possible(execution, &table, index) && matches!(wants_keyspace(execution, &table, index, false), Ok(true))
+    })
+}
+
+/// Whether the transaction keeps the writers of a table out.
+pub fn is_locked(execution: &Execution<'_>, id: TableId) -> bool {
+    execution.connection.kv().is_some_and(|open| open.has_locked_table(id))
+}
+
+/// The statement holds the locks, or only SHARE UPDATE EXCLUSIVE if it [`samples_first`].
 pub async fn create(execution: &mut Execution<'_>, id: TableId, index: Index) -> Result<()> {
     build(execution, id, index, None).await
+}
+
+/// Cuts the keyspace of an index that the transaction has just declared, and then keeps writers out.
+async fn sample_and_lock(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
+    let table = current_table(execution, id)?;
+    let into = with_only_index(&table, table.indexes[place_of(&table, oid)?].id);
+    let maker = RowMaker::new(execution, &table, &into, Vec::new()).await?;
+    sample::cut(execution, (&all_rows(&table), &into), &maker).await?;
+    lock(execution, id, Step::Declare).await
 }
 
 /// Whether the cluster itself runs the statement (`index_rebuilds`).
@@ -126,7 +148,9 @@ async fn lock_for(
     step: Step,
     alteration: Alteration<'_>,
 ) -> Result<Option<Pause>> {
-    match alteration.keyspace != KeyspaceChange::Keep || is_automatic(execution) {
+    match alteration.keyspace != KeyspaceChange::Keep
+        || is_automatic(execution) && current_table(execution, id)?.is_auto
+    {
         true => lock_paused(execution, id, step).await.map(Some),
         false => lock(execution, id, step).await.map(|()| None),
     }
@@ -187,6 +211,9 @@ async fn build(
     let oid = declare_index(execution, id, Index { state: IndexState::Building, ..index })?;
     require_application_sql(execution, &before)?;
     super::temporary::check_no_permanent_users(execution)?;
+    if !is_locked(execution, id) {
+        boxed(sample_and_lock(execution, id, oid)).await?;
+    }
     execution.connection.commit().await?;
     // This ends the pause.
     let replaces = rebuilt.map(|(original, _)| original);

@@ -58,6 +58,10 @@ pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex) -
     if create.concurrently && concurrent::is_possible(execution, &table, &index) {
         return boxed(concurrent::create(execution, table.id, index)).await;
     }
+    // The table may have changed while the statement waited for its first lock.
+    if create.concurrently && !concurrent::is_locked(execution, table.id) {
+        boxed(concurrent::lock(execution, table.id, concurrent::Step::Declare)).await?;
+    }
     add_index(execution, table.id, index, Rows::Some).await.map(drop)
 }
 

@@ -1,5 +1,6 @@
 //! Which tables a DDL statement locks, and in which modes.
 
+use super::concurrent::samples_first;
 use crate::{
     base::{
         boxed::boxed,
@@ -21,6 +22,9 @@ use crate::{
 /// Locks one of the [`tables_changed`] by a statement.
 pub async fn lock_for_statement(execution: &mut Execution<'_>, define: &Define, table: TableId) -> Result<()> {
     let mode = match define {
+        Define::CreateIndex(create) if create.concurrently && samples_first(execution, table, &create.index) => {
+            LockMode::ShareUpdateExclusive
+        }
         Define::CreateIndex(create) if create.concurrently => return lock_yielding(execution, table, true).await,
         // SHARE would let a second transaction change the table's descriptor at the same time.
         Define::CreateIndex(_) | Define::CreateTable(_) => LockMode::ShareRowExclusive,

@@ -13,6 +13,7 @@ use crate::{
     },
     error::Result,
     sql::plan::Scan,
+    txn::SHORT_BOUND_BYTES,
 };
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -21,9 +22,8 @@ const FIRST_INTERVAL: u64 = 16;
 /// The sample is halved when it has more keys.
 const SAMPLES_MAX: usize = 16_384;
 const SAMPLES_PER_PARTITION_MIN: usize = 4;
-/// All bounds of a keyspace are stored in one row of the catalog. Later splits add any that these limits leave out.
+/// All bounds of a keyspace are stored in one row of the catalog. Later splits add any further or long ones.
 const PARTITIONS_MAX: usize = 2048;
-const BOUND_BYTES_MAX: usize = 256;
 /// 2⁶⁴ divided by the golden ratio. Its multiples select rows evenly, and unlike a fixed step share no period with the values.
 const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
 
@@ -52,7 +52,7 @@ impl Samples {
             let keyspace = *wanted.get(&table.keyspace_of(index))?;
             // As for later splits, local indexes do not count.
             let position = table.partition_key_of(index, columns).filter(|_| table.is_placed_by_own_columns(index))?;
-            let position = position[..position.len().min(BOUND_BYTES_MAX + 1)].to_vec();
+            let position = position[..position.len().min(SHORT_BOUND_BYTES + 1)].to_vec();
             let bytes = (write.key.len() + write.value().map_or(0, <[u8]>::len)) as u64;
             Some(Sample { keyspace, position, bytes, ticket })
         }));
@@ -74,7 +74,7 @@ impl Samples {
         for pair in own.windows(2) {
             below += pair[0].bytes;
             let (due, next) = (below * count / total, &pair[1].position);
-            if due > filled && pair[0].position != *next && next.len() <= BOUND_BYTES_MAX {
+            if due > filled && pair[0].position != *next && next.len() <= SHORT_BOUND_BYTES {
                 bounds.push(next.clone());
                 filled = due;
             }

@@ -30,7 +30,8 @@ pub fn is_needed(shard: &Shard, index: &Index, reason: Outdated) -> bool {
 
 /// Withdraws all such indexes of a table.
 pub async fn withdraw(core: &Rc<Core>, id: TableId) -> Result<()> {
-    let mut transaction = CatalogTransaction::begin_with_table(core, id).await?;
+    // Until this commits, queries may miss rows. So it gives way to no reader.
+    let mut transaction = CatalogTransaction::begin_with_table(core, id, false).await?;
     let catalog = transaction.catalog();
     let Some(old) = catalog.table(id) else { return Ok(()) };
     let mut table = Table::clone(old);

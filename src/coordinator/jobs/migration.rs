@@ -40,7 +40,7 @@ const CLOSED_MAX: Duration = Duration::from_secs(10);
 
 /// How long the switch waits for a moment without open writers, which it might abort. A bulk load is waited for much longer.
 const SMALL_WRITERS_WAIT: Duration = Duration::from_millis(500);
-/// How long new writers wait for the open ones. Those that are left then fail; none of them is READ COMMITTED.
+/// How long new writers wait for the open ones. Those that are left then fail; after a pause none of them is READ COMMITTED.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 const WRITERS_POLL: Duration = Duration::from_millis(5);
 
@@ -88,6 +88,8 @@ pub(super) struct Migration<'a> {
     pub source: TabletClient<'a>,
     pub target: TabletClient<'a>,
     pub meter: &'a Meter,
+    /// If not, it treats READ COMMITTED sessions like all others.
+    pub pauses: bool,
 }
 
 /// While it lives, the cleanup leaves the source's closed positions alone.
@@ -105,7 +107,7 @@ impl Migration<'_> {
         let leader = self.transactions()?;
         if attempts.since.is_some() {
             // Nothing is copied while the obstacle lasts.
-            boxed(Survey::of_move(self.core, &leader, &self.span)).await?;
+            boxed(self.survey()).await?;
         }
         let (_snapshot, updated) = (self.core.shard.begin_snapshot(), self.core.shard.env().now());
         // The passes go by the source's clock, which must not be behind that snapshot.
@@ -131,6 +133,14 @@ impl Migration<'_> {
     /// The source's open transactions. They go to each new leader, so the move ends if that is on another core.
     fn transactions(&self) -> Result<Transactions> {
         super::led_here(self.core, self.source.tablet).ok_or_else(changed)
+    }
+
+    /// The first step of a pause, if the move takes one.
+    async fn survey(&self) -> Result<Option<Survey>> {
+        match self.pauses {
+            true => Survey::of_move(self.core, &self.transactions()?, &self.span).await.map(Some),
+            false => Ok(None),
+        }
     }
 
     /// Has the target accept copies, after deleting what earlier attempts or an earlier ownership left at these positions.
@@ -187,7 +197,7 @@ impl Migration<'_> {
             if env.now() < began + wait_max && !self.core.stopping.get() {
                 if writers == Writers::Large {
                     // It need not hold up the core's other moves if it is READ COMMITTED.
-                    boxed(Survey::of_move(self.core, &transactions, &self.span)).await?;
+                    boxed(self.survey()).await?;
                     has_met_large = true;
                     let cause =
                         format!("a bulk load or another large transaction writes to partition {}", self.source.tablet);
@@ -240,13 +250,17 @@ impl Migration<'_> {
 
     /// Closes the positions, copies the last changes, and makes the target their owner.
     async fn switch(&self, token: MigrationToken, since: Timestamp) -> Result<()> {
-        let survey = boxed(Survey::of_move(self.core, &self.transactions()?, &self.span)).await?;
+        let survey = boxed(self.survey()).await?;
         let mut transaction = CatalogTransaction::begin(self.core, CATALOG_LOCK_TIMEOUT).await?;
-        let pause = boxed(survey.pause()).await?;
+        let pause = match survey {
+            Some(survey) => Some(boxed(survey.pause()).await?),
+            None => None,
+        };
         let env = self.core.shard.env().clone();
         self.core.closing.set(Some(self.source.tablet));
         let _closing = Closing(self.core);
-        let written = env.timeout(CLOSED_MAX, self.close_and_write(&mut transaction, &pause, token, since)).await;
+        let written =
+            env.timeout(CLOSED_MAX, self.close_and_write(&mut transaction, pause.as_ref(), token, since)).await;
         let switched = match written.unwrap_or_else(|| Err(Error::internal("the last changes took too long"))) {
             Ok(()) => transaction.commit().await,
             Err(error) => {
@@ -270,7 +284,7 @@ impl Migration<'_> {
     async fn close_and_write(
         &self,
         transaction: &mut CatalogTransaction,
-        pause: &Pause,
+        pause: Option<&Pause>,
         token: MigrationToken,
         since: Timestamp,
     ) -> Result<()> {
@@ -279,7 +293,7 @@ impl Migration<'_> {
         let moved = keyspace.after_move(&span.positions, self.source.tablet, self.target.tablet).ok_or_else(changed)?;
         let (env, transactions) = (self.core.shard.env(), self.transactions()?);
         let (drain, until) = (transactions.drain_span(span.clone()), env.now() + DRAIN_MAX);
-        pause.check_bystanders(&transactions.writers_in(span))?;
+        pause.map_or(Ok(()), |pause| pause.check_bystanders(&transactions.writers_in(span)))?;
         while !drain.is_done() && env.now() < until && !self.core.stopping.get() {
             env.sleep(WRITERS_POLL).await;
         }

@@ -14,7 +14,7 @@ use crate::{
     coordinator::state::shared::Core,
     error::Result,
     tablet::raft::Turn,
-    txn::{Transactions, median},
+    txn::{Transactions, bound_excess, bound_room, median},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -107,6 +107,7 @@ async fn check(core: &Rc<Core>, tablet: TabletId, transactions: &Transactions, l
         }
         let count = (bytes / split_bytes + 4).saturating_mul(SAMPLES_PER_SPLIT) as usize;
         let samples = transactions.sample_positions(keyspace, &tables, &keyspace.owned_by(tablet), count).await?;
+        let room = bound_room(keyspace.partitions());
         is_settled &= !keyspace.is_changing();
         let at_rest = keyspace.partitions().iter().enumerate().filter(|(_, it)| it.target.is_none() && !it.is_merging);
         for (pid, partition) in at_rest.filter(|(_, partition)| partition.tablet == tablet) {
@@ -114,7 +115,7 @@ async fn check(core: &Rc<Core>, tablet: TabletId, transactions: &Transactions, l
             let first_at = |bound: &Vec<u8>| samples.partition_point(|sample| sample.position < *bound);
             let own = &samples[first_at(&partition.start)..end.as_ref().map_or(samples.len(), first_at)];
             let size: u64 = own.iter().map(|sample| sample.bytes).sum();
-            if let Some(middle) = median(own).filter(|_| size > split_bytes) {
+            if let Some(middle) = median(own).filter(|middle| size > split_bytes && bound_excess(middle) <= room) {
                 resizes.push(Resize { partition: key, end, split_at: Some(middle.to_vec()) });
             } else if is_due
                 && !topology.is_balancing_paused()
@@ -162,6 +163,7 @@ fn apply(catalog: &mut Catalog, topology: &Topology, Resize { partition: (id, st
     }
     let changed = match split_at {
         Some(_) if keyspace.partitions().len() >= PARTITIONS_PER_KEYSPACE_MAX => return,
+        Some(bound) if bound_excess(&bound) > bound_room(keyspace.partitions()) => return,
         Some(bound) => {
             let target = keyspace.split_target(pid, &pool_tablets(topology, keyspace, pid));
             keyspace.split_at(bound, target).edited(|partitions| partitions[pid + 1].is_automatic = true)

@@ -9,7 +9,7 @@ use crate::{
     catalog::{Catalog, Keyspace, Table, index_keyspace::tables_in},
     cluster::proto::{CutRequest, DemandReport, IndexDemand, PartitionDemand, Pieces, WeightedPosition},
     error::Result,
-    txn::{Interval, even_pieces},
+    txn::{Interval, bound_room, even_pieces_within},
 };
 use std::{collections::BTreeMap, time::Duration};
 
@@ -114,7 +114,7 @@ pub(super) async fn find_pieces(shard: &Shard, sizes: &Sizes, request: CutReques
     let Some((size, range)) = range.and_then(|range| Some((sizes.get(&range)?, range))) else {
         return Ok(Pieces::default());
     };
-    let pieces = even_pieces(&range.sample(size, count).await?, count);
+    let pieces = even_pieces_within(range.sample(size, count).await?, count, bound_room(range.keyspace.partitions()));
     if pieces.len() == 1 && count > 1 {
         sizes.mark_indivisible(&range, size);
     }

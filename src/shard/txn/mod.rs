@@ -139,7 +139,10 @@ pub use record::{Decision, Record, Writes};
 pub use recover::{needed_from, release_when_flushed};
 pub(crate) use row_change::RowChange;
 pub(crate) use row_commit::{RowCommit, RowOutcome};
-pub use sample::{PositionSample, even_pieces, median};
+pub use sample::{
+    PositionSample, SHORT_BOUND_BYTES, bound_excess, bound_room, even_pieces, even_pieces_within, excess_of_pieces,
+    median,
+};
 pub use scan::{Scan, Step};
 pub use schema::SchemaVersion;
 pub use sequencer::{Sequencer, Snapshot, Snapshots};

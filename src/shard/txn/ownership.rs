@@ -259,7 +259,9 @@ impl Ownership {
 fn limit_history(periods: &mut Vec<Period>) {
     let mut bounds = 0;
     let fit = periods.iter().rev().take_while(|period| {
-        bounds += 1 + period.owned.bounds().len() + period.strays.bounds().len();
+        // A long bound counts as several.
+        let all = period.owned.bounds().iter().chain(period.strays.bounds());
+        bounds += 1 + all.map(|bound| 1 + bound.len() / super::SHORT_BOUND_BYTES).sum::<usize>();
         bounds <= HISTORY_BOUNDS_MAX
     });
     let kept = fit.count().max(PERIODS_MIN);

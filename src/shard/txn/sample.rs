@@ -3,13 +3,28 @@
 use super::{Demand, Transactions};
 use crate::{
     base::{ids::StorageId, position::Intervals},
-    catalog::{Keyspace, Table, index_keyspace::leading_index},
+    catalog::{Keyspace, Partition, Table, index_keyspace::leading_index},
     cluster::proto::WeightedPosition,
     error::Result,
 };
 
 /// Samples of each key range, however many ranges there are.
 const SAMPLES_PER_RANGE_MIN: usize = 4;
+
+/// A bound up to this length is always allowed. All bounds of a keyspace are stored in one row, so splits by size stop adding longer
+/// ones when their bytes beyond that length reach the second limit.
+pub const SHORT_BOUND_BYTES: usize = 256;
+const EXCESS_BOUND_BYTES_MAX: usize = 1 << 20;
+
+/// How much of the [`bound_room`] a bound takes.
+pub fn bound_excess(bound: &[u8]) -> usize {
+    bound.len().saturating_sub(SHORT_BOUND_BYTES)
+}
+
+/// The bytes that the partitions of a keyspace leave for further long bounds.
+pub fn bound_room<'a>(partitions: impl IntoIterator<Item = &'a Partition>) -> usize {
+    EXCESS_BOUND_BYTES_MAX.saturating_sub(partitions.into_iter().map(|it| bound_excess(&it.start)).sum())
+}
 
 /// A position, and the bytes of rows that it stands for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +106,27 @@ pub fn even_pieces(samples: &[WeightedPosition], count: usize) -> Vec<WeightedPo
         (below, last_number) = (below + weight, number);
     }
     pieces
+}
+
+/// The same with bounds that take at most `room`. Long keys give fewer pieces.
+pub fn even_pieces_within(mut samples: Vec<WeightedPosition>, mut count: usize, room: usize) -> Vec<WeightedPosition> {
+    samples.dedup_by(|upper, lower| {
+        let is_joined = bound_excess(&upper.position) > room;
+        lower.weight += if is_joined { upper.weight } else { 0 };
+        is_joined
+    });
+    loop {
+        let pieces = even_pieces(&samples, count);
+        if count <= 2 || excess_of_pieces(&pieces) <= room {
+            return pieces;
+        }
+        count = count.div_ceil(2);
+    }
+}
+
+/// How much of the [`bound_room`] a cut takes. The first piece keeps the bound of the whole.
+pub fn excess_of_pieces(pieces: &[WeightedPosition]) -> usize {
+    pieces.iter().skip(1).map(|piece| bound_excess(&piece.position)).sum()
 }
 
 #[cfg(test)]

@@ -7,7 +7,13 @@ use super::{
     job_tests::{keyspace, small, sql},
     statement_tests::ask,
 };
-use distdb::{base::generate::Random, catalog::Index, rpc::calls, txn::Broken};
+use distdb::{
+    base::generate::Random,
+    catalog::Index,
+    cluster::proto::WeightedPosition,
+    rpc::calls,
+    txn::{Broken, SHORT_BOUND_BYTES, even_pieces_within},
+};
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 const ROWS: u64 = 960;
@@ -120,6 +126,33 @@ fn the_rows_of_one_partition_key_are_not_searched_for_a_bound_until_they_change(
         idle(&meter, 2).await;
         assert_eq!(partitions(&meter, "t"), 2);
     });
+}
+
+#[test]
+fn splits_by_size_add_long_bounds_only_while_the_keyspace_has_room() {
+    with_meter_of(tiny(small(1)), Shape::Single { cores: 1 }, |meter| async move {
+        let (scenario, long) = (&meter.scenario, "x".repeat(16_000));
+        set(&meter, "split_bytes", 1 << 20).await;
+        // They leave room for two more.
+        let bounds = Vec::from_iter((10..74).map(|number| format!("{number}{long}"))).join(",");
+        let options = format!("WITH (partitioning = 'range', bounds = '{{{bounds}}}')");
+        sql(scenario, &format!("CREATE TABLE t (k TEXT PRIMARY KEY) {options}")).await;
+        sql(scenario, &format!("INSERT INTO t SELECT g || '{long}' FROM generate_series(800, 999) g")).await;
+        idle(&meter, 5).await;
+        assert_eq!(partitions(&meter, "t"), 67);
+    });
+}
+
+#[test]
+fn a_cut_has_fewer_pieces_if_their_bounds_are_too_long() {
+    let sample = |number: u8| {
+        let position = vec![number; if number == 5 { 1 } else { SHORT_BOUND_BYTES + 100 }];
+        WeightedPosition { position: position.into(), weight: 1 }
+    };
+    let weights = |room: usize| {
+        Vec::from_iter(even_pieces_within((0..8).map(sample).collect(), 4, room).iter().map(|piece| piece.weight))
+    };
+    assert_eq!([weights(300), weights(299), weights(0)], [vec![2; 4], vec![4, 4], vec![5, 3]]);
 }
 
 #[test]

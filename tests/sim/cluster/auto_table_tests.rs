@@ -55,6 +55,28 @@ fn small_tables_share_a_tablet_and_a_new_key_spreads_a_large_one() {
 }
 
 #[test]
+fn a_concurrent_build_samples_its_bounds_and_still_waits_for_earlier_writers() {
+    with_table_of(small(), |scenario| async move {
+        let (scenario, mut writer) = (&scenario, session(&scenario.machines.all[1]));
+        scenario.env.sleep(Duration::from_secs(10)).await;
+        let tiny = Change::Set { name: "auto_split_bytes".into(), value: Some(1024) };
+        shard(&scenario.machines.all[0]).control().change_topology(tiny).await.unwrap();
+        answer(scenario, "CREATE TABLE t AS SELECT generate_series(1, 600) AS k").await;
+        ask(&mut writer, "BEGIN; INSERT INTO t VALUES (700)").await.unwrap();
+        let writing = async {
+            scenario.env.sleep(Duration::from_secs(3)).await;
+            answer(scenario, "INSERT INTO t VALUES (701)").await;
+            assert_eq!(widths(scenario), [0; 0]);
+            ask(&mut writer, "COMMIT").await.unwrap();
+        };
+        zip(answer(scenario, "CREATE INDEX CONCURRENTLY ON t ((k + 1)) WITH (placement = 'global')"), writing).await;
+        assert_eq!(widths(scenario), [3]);
+        let last = answer(scenario, "SET enable_seqscan = off; SELECT count(*) FROM t WHERE k + 1 > 600").await;
+        assert_eq!(last, "Int8(3)\nSELECT 1");
+    });
+}
+
+#[test]
 fn a_writer_notices_no_change_of_partitioning() {
     with_table_of(small(), |scenario| async move {
         let (scenario, is_done) = (&scenario, std::cell::Cell::new(false));

@@ -275,6 +275,31 @@ fn a_long_transaction_holds_up_only_the_move_of_its_own_rows() {
 }
 
 #[test]
+fn an_idle_session_holds_up_the_jobs_of_other_than_auto_tables_only_for_a_minute() {
+    for shape in [SINGLE, CLUSTER] {
+        with_meter_of(small(1), shape, |meter| async move {
+            let auto = "CREATE TABLE a (k int PRIMARY KEY) WITH (partitioning = 'auto')";
+            meter.setup(&[READ_COMMITTED, &TABLES.replace('#', ""), auto, "CREATE TABLE r (k int PRIMARY KEY)"]).await;
+            let [mut own, mut of_range, mut of_auto] = [0, 1, 2].map(|number| session(&meter, number));
+            ask(&mut of_range, "BEGIN; UPDATE t SET v = 0 WHERE k = 60").await.unwrap();
+            // The block holds all tables.
+            play(&meter, &mut of_auto, "BEGIN | DO $$BEGIN INSERT INTO a VALUES (60); END$$").await.unwrap();
+            act(&meter, "t", split(50), false).await;
+            act(&meter, "a", split(50), false).await;
+            let script = "SET statement_timeout = '90s' | ALTER TABLE r SET (replication = 'leader') | 10000";
+            play(&meter, &mut own, script).await.unwrap();
+            let are_moving = ["t", "a"].map(|name| super::job_tests::keyspace(&meter.scenario, name).is_changing());
+            assert_eq!(are_moving, [false, true]);
+            assert_eq!(ask(&mut of_range, "COMMIT").await.unwrap_err().state().as_str(), "40001");
+            play(&meter, &mut of_auto, "COMMIT | 8000").await.unwrap();
+            assert!(!is_moving(&meter));
+            let kept = ask(&mut own, "SELECT v FROM t JOIN a USING (k)").await.unwrap();
+            assert_eq!(kept, "Int4(60)\nSELECT 1");
+        });
+    }
+}
+
+#[test]
 fn online_ddl_waits_neither_for_itself_nor_for_unrelated_sessions() {
     with_meter_of(small(1), SINGLE, |meter| async move {
         meter.setup(&[READ_COMMITTED, &TABLES.replace('#', ""), "CREATE DATABASE elsewhere"]).await;

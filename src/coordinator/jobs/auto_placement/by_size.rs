@@ -18,6 +18,7 @@ use crate::{
         state::shared::Core,
     },
     rpc::calls,
+    txn::{bound_room, excess_of_pieces},
 };
 use std::{collections::BTreeMap, time::Duration};
 
@@ -139,6 +140,10 @@ impl Planner<'_> {
         let asking = core.shard.router().call_seat(part.reporter, calls::FindPieces { request });
         // The next round asks again.
         let Some(Ok(Proto(found))) = core.shard.env().timeout(SAMPLING_MAX, asking).await else { return };
+        // The core that was asked does not know the other cuts of this round.
+        if excess_of_pieces(&found.pieces) > bound_room(self.layout.parts.iter().map(|part| &part.partition)) {
+            return;
+        }
         self.layout.cut(pid, &found.pieces);
         let new = pid + 1..pid + found.pieces.len();
         new.clone().for_each(|pid| self.lift(pid));

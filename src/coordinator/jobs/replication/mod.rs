@@ -13,7 +13,7 @@ mod source;
 mod switch;
 mod target;
 
-use super::{POLL, RETRY, change_catalog, running};
+use super::{POLL, RETRY, change_catalog, pause::has_given_way, postponed::is_overdue, running};
 use crate::{
     base::{
         boxed::boxed,
@@ -53,7 +53,8 @@ pub(super) async fn run(weak: Weak<Core>) {
             if runner == router.node() && router.core() == ShardId(0) && started.borrow_mut().insert(id) {
                 let (weak, started) = (weak.clone(), started.clone());
                 let job = async move {
-                    boxed(Job { id, copy: None, given_up: None, failing_since: None }.run(weak)).await;
+                    boxed(Job { id, copy: None, given_up: None, failing_since: None, gave_way_at: None }.run(weak))
+                        .await;
                     started.borrow_mut().remove(&id);
                 };
                 env.spawn(TaskClass::Background, job).detach();
@@ -102,6 +103,8 @@ struct Job {
     given_up: Option<u32>,
     /// When the first failed step began, or the job last reported why.
     failing_since: Option<Duration>,
+    /// When a switch first gave way to sessions.
+    gave_way_at: Option<Duration>,
 }
 
 impl Job {
@@ -137,10 +140,17 @@ impl Job {
             None => boxed(TableCopy::begin(core, self.id, self.given_up)).await?,
         };
         let copy = self.copy.insert(copy);
-        if boxed(copy.round(core)).await? {
-            boxed(switch::run(core, copy)).await?;
+        if !boxed(copy.round(core)).await? {
+            return Ok(());
         }
-        Ok(())
+        let (env, target) = (core.shard.env(), &copy.target);
+        let repartitions = target.hidden.replaces.as_ref().is_some_and(|change| change.repartitions);
+        let pauses = repartitions || target.table.is_auto || !is_overdue(self.gave_way_at, env.now());
+        let switched = boxed(switch::run(core, copy, pauses)).await;
+        if switched.as_ref().is_err_and(has_given_way) {
+            self.gave_way_at.get_or_insert(env.now());
+        }
+        switched
     }
 
     /// Records a refusal, or what the job waits for.
