@@ -136,7 +136,8 @@ pub async fn run_batch<'a>(
         return Ok(declined);
     }
     let only_reads = !members.has_locks;
-    members.reads_snapshot |= only_reads;
+    // Reads of one tablet need no oracle: it gives their latest rows, all at one time or in their order.
+    members.reads_snapshot |= only_reads && !reads_latest(execution);
     if members.reads_snapshot && reads_latest(execution) {
         match boxed(catch_up_late(execution, first, values)).await {
             Err(error) if error.is_stale_catalog() => return Ok(declined),
@@ -151,7 +152,7 @@ pub async fn run_batch<'a>(
     }
     let (core, mut settled) = (execution.connection.core.clone(), Vec::new());
     if only_reads && (view.transaction.is_none() || core.shard.transactions().is_broken(Broken::IgnoresPipelineOrder)) {
-        let view = BatchView { snapshot: view.snapshot, is_latest: false, catalog: version };
+        let view = BatchView { snapshot: view.snapshot, is_latest: !members.reads_snapshot, catalog: version };
         execution.connection.cancel.race(boxed(members.read_snapshot(execution.connection, view))).await?;
     } else if core.shard.router().is_enabled(Feature::RowPrograms) {
         execution.begin_plan_checks(version);

@@ -60,6 +60,8 @@ mod key_value_tests;
 #[cfg(test)]
 mod late_write_tests;
 #[cfg(test)]
+mod latest_read_tests;
+#[cfg(test)]
 mod leader_tests;
 #[cfg(test)]
 mod lifecycle;

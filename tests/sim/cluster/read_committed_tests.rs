@@ -25,6 +25,11 @@ fn read(k: u64) -> String {
     format!("SELECT v FROM counters WHERE k = {k}")
 }
 
+/// The same as a range.
+fn page(k: u64) -> String {
+    format!("SELECT v FROM counters WHERE k >= {k} ORDER BY k LIMIT 1")
+}
+
 fn increment(k: u64) -> String {
     format!("UPDATE counters SET v = v + 1 WHERE k = {k} RETURNING v")
 }
@@ -124,6 +129,7 @@ impl Ledger {
     async fn write(&self, client: &mut Client, receipt: usize) -> Result<Vec<(u64, i64)>, Failure> {
         let (watched, first) = (client.random.below(ROWS), client.random.below(ROWS - 1));
         let mut written = Vec::new();
+        let read = if receipt % 3 == 2 { page } else { read };
         client.run(BEGIN).await?;
         for k in [first, first + 1 + client.random.below(ROWS - 1 - first)] {
             self.check(client, &read(watched), watched, 0).await?;

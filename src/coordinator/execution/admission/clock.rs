@@ -7,7 +7,7 @@
 //! if it has changed the snapshot moves (`kv/transaction/refresh.rs`), or the statement fails (40001).
 //!
 //! Under READ COMMITTED no later statement inherits a snapshot. So one that touches a single row by its key asks nobody: the row's leader
-//! reads or changes it as it is now.
+//! reads or changes it as it is now. Other short reads ask only if their rows have just changed (`execution/read/latest.rs`).
 
 use super::Clock;
 use crate::{
@@ -146,7 +146,8 @@ async fn advance_clock(execution: &mut Execution<'_>, statement: &Statement, val
     Ok(())
 }
 
-fn is_read_committed_block(execution: &Execution<'_>) -> bool {
+/// Whether the statement is in a transaction block, and no later one inherits its snapshot.
+pub fn is_read_committed_block(execution: &Execution<'_>) -> bool {
     execution
         .connection
         .transaction

@@ -1,7 +1,10 @@
 //! Starts a read, of a client or of a nested statement: as a row program if it has one that can run now, or else with operators.
 
 pub mod key_batches;
+mod latest;
 pub mod pipelined;
+
+pub use latest::{may_skip_oracle, read_without_oracle};
 
 use super::{
     Execution,
@@ -265,47 +268,6 @@ fn finish(execution: &mut Execution<'_>, run: Run<'_>, is_recorded: bool, contex
             reads.give_up();
         }
     }
-}
-
-/// Whether a statement that is about to run would need the timestamp oracle, and [`read_without_oracle`] may do instead.
-pub(super) fn may_skip_oracle(execution: &Execution<'_>, statement: &Statement) -> bool {
-    let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
-    // Any later statement of a transaction would read at this one's snapshot.
-    execution.is_autocommit()
-        && program::of(statement).is_some_and(|program| {
-            !program.is_point
-                && program.is_plain
-                && !program.reads_lists
-                && !program.is_paused()
-                && !kv.control().is_clock_current()
-                && program.range().is_none_or(|range| range.may_skip_oracle() && may_read_ranges(execution))
-        })
-        && !statement.wants_values()
-        && connection.settings.consistency().max_staleness.is_none()
-        && reads_raft_only(connection, statement)
-        && reads::is_available(kv)
-}
-
-/// Reads the latest rows, and keeps the result if none has changed after the node's own clock. Those rows are then a current
-/// snapshot (`kv/reads.rs`). After `None` nothing has happened.
-pub async fn read_without_oracle(
-    execution: &mut Execution<'_>,
-    statement: &Admitted,
-    values: &[Value],
-) -> Option<Batch> {
-    let program = program::of(statement).filter(|_| execution.state.admission.skips_oracle())?;
-    let (core, context) = (execution.connection.core.clone(), execution.context(values.to_vec()));
-    let (view, _snapshot) = view_of(execution, program, true);
-    let (mode, reads) = (Mode::Latest { has_read: false, has_newer: false }, Reads::default());
-    let catalog = &context.session.catalog;
-    let mut run = Run { shard: &core.shard, catalog, parameters: values, context: Some(&context), view, mode, reads };
-    let rows = execution.connection.cancel.race(async { Ok(run.rows(program).await) }).await.ok()?;
-    let Ok(rows) = rows else {
-        program.range()?.prefer_oracle();
-        return None;
-    };
-    finish(execution, run, false, None);
-    Some(rows)
 }
 
 /// Whether no table of a statement has followers, whose leaders answer no batched reads.
