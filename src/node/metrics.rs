@@ -125,13 +125,16 @@ pub fn text(registry: &Registry, all: &[Status]) -> String {
     registry.encode().unwrap_or_else(|error| format!("# {error}\n"))
 }
 
-/// Compares the node's wall clock with its peers'. The first core has the gauges.
+/// Compares the node's wall clock with its peers', and with its timestamps. The first core has the gauges.
 pub fn show_clock(registry: &Registry, shard: &Shard) {
     let (clocks, first) = (shard.tablets().multi().peer_clocks(), registry.shard(0));
     let help = "How far the node's clock is ahead of the clocks of most nodes that it reaches";
     first.duration_gauge("distdb_clock_offset_seconds", help, &[]).set(clocks.offset_micros(shard.env()).unwrap_or(0));
     let help = "1 while the node refuses multi-leader writes because of its clock";
     first.gauge("distdb_clock_skewed", help, &[]).set(i64::from(clocks.skew_micros(shard.env()).is_some()));
+    let help = "How far the node's latest transaction timestamp is ahead of its clock";
+    let lead = shard.sequencer().shared().lead_micros(shard.env().wall_micros());
+    first.duration_gauge("distdb_timestamp_lead_seconds", help, &[]).set(lead);
 }
 
 /// The metrics of the cores that have given these statuses.

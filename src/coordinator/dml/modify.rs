@@ -177,8 +177,7 @@ async fn end_rows(
     let mut pending = batch_for(execution.connection, table);
     // A fragment on the tablet of an index has locked entries before their rows. Waiting for a row now would deadlock with its holder.
     pending.never_waits = patience == Some(Duration::ZERO)
-        && table.has_index_keyspaces()
-        && spread_scan(input).is_some_and(|scan| table.own_keyspace_of(scan.index).is_some());
+        && spread_scan(input).and_then(|scan| table.index(scan.index)).is_some_and(|index| index.is_global());
     let cancel = execution.connection.cancel.clone();
     let (tablets, mut streams): (Vec<_>, Vec<_>) = streams.into_iter().unzip();
     for (at, tablet) in tablets.into_iter().enumerate() {

@@ -156,6 +156,11 @@ impl Sequencer {
         self.last() >= Timestamp::END
     }
 
+    /// How far the last timestamp is ahead of a wall clock, or 0.
+    pub fn lead_micros(&self, wall_micros: i64) -> i64 {
+        (self.last().millis() as i64 * 1000).saturating_sub(wall_micros).max(0)
+    }
+
     /// The last epoch that will certainly not be handed out any more.
     fn lapsed(&self, now: Duration) -> u64 {
         let handed = self.handed.load(Ordering::SeqCst);

@@ -162,6 +162,30 @@ fn an_update_through_an_index_holds_no_entry_while_it_waits_for_the_row() {
 }
 
 #[test]
+fn neither_does_a_change_through_a_unique_or_hash_index_in_the_partitions_of_its_table() {
+    with_meter_of(small(1), SHAPES[0], |meter| async move {
+        let (table, index) =
+            ("CREATE TABLE t (k int PRIMARY KEY, u int UNIQUE, h int)", "CREATE INDEX ON t USING hash (h)");
+        meter.setup(&[table, index, "INSERT INTO t SELECT n, -n, -n FROM generate_series(1, 300) n"]).await;
+        let (mut holder, mut other) = (meter.session(0, 0), meter.session(0, 1));
+        let begin = "BEGIN ISOLATION LEVEL READ COMMITTED";
+        let changes = ["UPDATE t SET u = NULL WHERE u", "UPDATE t SET h = NULL WHERE h", "DELETE FROM t WHERE u"];
+        for (k, change) in (1..=12).zip(changes.iter().cycle()) {
+            ask(&mut holder, &format!("{begin}; SELECT k FROM t WHERE k = {k} FOR UPDATE")).await.unwrap();
+            let by_key = async {
+                meter.scenario.env.sleep(Duration::from_millis(100)).await;
+                ask(&mut holder, &format!("UPDATE t SET u = k, h = k WHERE k = {k}; COMMIT")).await
+            };
+            let (first, second) = zip(by_key, ask(&mut other, &format!("{begin}; {change} = -{k}; COMMIT"))).await;
+            first.and(second).unwrap();
+        }
+        assert!(
+            ask(&mut holder, "SELECT count(*) FROM t WHERE u = k AND h = k").await.unwrap().starts_with("Int8(12)")
+        );
+    });
+}
+
+#[test]
 fn snapshots_and_serializable_reads_cover_the_partitions_of_an_index() {
     for shape in SHAPES {
         with_meter_of(small(1), shape, |meter| async move {

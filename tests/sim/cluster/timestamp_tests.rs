@@ -14,10 +14,12 @@ use distdb::{
         ids::PartitionId,
         join::join_all,
         key,
+        system_time::show,
         time::Timestamp,
         write::{Write, WriteKind},
     },
     catalog::{CLUSTER_SYSTEM_TABLET, SYSTEM_STORAGE, control_rows},
+    cluster::Change,
     env::sim::WallClock,
     rpc::{calls, reads::follower_term},
     txn::{Broken, Sequencer},
@@ -25,7 +27,8 @@ use distdb::{
 use std::{collections::BTreeSet, time::Duration};
 
 pub(super) const THREE: Shape = Shape::Cluster { nodes: 3, cores: 1 };
-const YEAR_MILLIS: u64 = 365 * 86_400_000;
+const DAY_MILLIS: u64 = 86_400_000;
+const YEAR_MILLIS: u64 = 365 * DAY_MILLIS;
 
 /// The leader of the system tablet, and the other two machines.
 pub(super) fn by_role(scenario: &Scenario) -> [&Machine; 3] {
@@ -132,6 +135,35 @@ fn a_cluster_that_is_far_ahead_gets_no_further_ahead_and_does_not_stall() {
         restart(scenario, &[writer]).await;
         assert!(shard(writer).sequencer().now().millis() > last.millis());
         assert_eq!(numbers(writer, "SELECT count(*) FROM t").await, [19]);
+    });
+}
+
+#[test]
+fn history_and_its_expiry_follow_the_clock_while_timestamps_lead_by_a_day() {
+    with_meter(THREE, |meter| async move {
+        let (scenario, env) = (&meter.scenario, &meter.scenario.env);
+        let pass = |seconds| env.sleep(Duration::from_secs(seconds));
+        let [leader, writer, reader] = by_role(scenario);
+        let lead_hours = || shard(reader).sequencer().shared().lead_micros(env.wall_micros()) / 3_600_000_000;
+        set_up(writer, "CREATE TABLE t (v int); INSERT INTO t VALUES (1)").await;
+        assert_eq!(lead_hours(), 0);
+        use_up(leader, env.wall_micros() as u64 / 1000 + DAY_MILLIS).await;
+        restart(scenario, &[leader]).await;
+        meter.settle().await;
+        let retention = Change::Set { name: "history_retention".into(), value: Some(5) };
+        shard(writer).control().change_topology(retention).await.unwrap();
+        pass(2).await;
+        assert_eq!(lead_hours(), 24);
+
+        let past = format!("SELECT v FROM t AS OF SYSTEM TIME '{}'", show(env.wall_micros()));
+        pass(1).await;
+        set_up(writer, "UPDATE t SET v = 2").await;
+        let replaced = shard(writer).sequencer().now();
+        let may_collect = || shard(reader).sequencer().shared().horizon() > replaced;
+        pass(3).await;
+        assert_eq!((numbers(reader, &past).await, may_collect()), (vec![1], false));
+        pass(8).await;
+        assert!(on(reader, &past).await.starts_with("72000") && may_collect());
     });
 }
 
