@@ -66,8 +66,8 @@ scalable() (
   source tests/servers.sh
   python3 -m venv "$work/python" && "$work/python/bin/pip" install -q 'psycopg[binary]==3.3.11' && start_postgres &&
     start_scalable 1 start --data-dir "$work/data" --memory 1GiB --cores 3 || exit 1
-  for mode in "--queries=$(($2 * 100))" "--writes=$2" "--shortcuts=$2"; do
-    "$work/python/bin/python" -B tools/differential/run.py "$addresses" "$postgres_address" --seed "$1" "$mode" || status=1
+  for mode in "--queries=$(($2 * 100)) --pause=2" "--writes=$2" "--shortcuts=$2"; do
+    "$work/python/bin/python" -B tools/differential/run.py "$addresses" "$postgres_address" --seed "$1" $mode || status=1
   done
   tests/applications/run.py "$addresses" || status=1
   stop_nodes && exit $status

@@ -172,19 +172,17 @@ impl Selection {
     }
 }
 
-/// The range partitions that overlap a range of keys. A partition's bound consists of whole columns of the
-/// partition key, so a key compares with it as its position does.
+/// The range partitions that overlap a range of keys.
 fn partitions_of_keys(keyspace: &Keyspace, (low, high): super::spans::Range) -> Range<usize> {
-    let first = match &low {
-        Bound::Included(key) | Bound::Excluded(key) => keyspace.pid_at(key),
-        Bound::Unbounded => 0,
+    let start = match low {
+        Bound::Included(key) | Bound::Excluded(key) => key,
+        Bound::Unbounded => Vec::new(),
     };
-    let end = match &high {
-        Bound::Included(key) => keyspace.pid_at(key) + 1,
-        Bound::Excluded(key) => keyspace.partitions().partition_point(|partition| partition.start < *key),
-        Bound::Unbounded => keyspace.partitions().len(),
-    };
-    first..end
+    match &high {
+        Bound::Included(key) => keyspace.pid_at(&start)..keyspace.pid_at(key) + 1,
+        Bound::Excluded(key) => keyspace.pids_between(&start, Some(key.as_slice())),
+        Bound::Unbounded => keyspace.pids_between(&start, None),
+    }
 }
 
 fn positions_of(keyspace: &Keyspace, pids: impl Iterator<Item = usize>) -> Intervals {

@@ -9,7 +9,7 @@ use super::{
         parameters::{self, Sensitivity},
     },
     own_rows::{self, OwnRows},
-    parse::Parsed,
+    parse::{Parsed, Tree},
     plan::{
         Body, ChangeFound, ConflictUpdate, Delete, Explain, Insert, MultiUse, OnConflict, PointRead, Statement,
         Subplan, Update,
@@ -21,6 +21,7 @@ use super::{
     },
     prelude,
     program::Program,
+    statement::Writes,
     utility::{Copy, CopySource, Utility},
 };
 use crate::{
@@ -71,6 +72,10 @@ pub fn prepare_with_own_rows(
         let whole =
             Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads, catalog, has_programs };
         let mut statement = whole.statement(bound, known)?;
+        // The plan of a DO block names no routine.
+        if matches!(parsed.tree(), Tree::Routine(_)) {
+            statement.writes = Writes::Any;
+        }
         if (given.values.is_empty() || given.only_nulls) && !statement.parameters.is_empty() {
             statement.sensitivity = sensitivity(&statement, has_switches, given.only_nulls).map(Arc::new);
         } else if !given.values.is_empty() {
@@ -141,6 +146,7 @@ impl Whole<'_> {
         } = self;
         let program = None;
         let mut statement = Statement {
+            writes: Writes::of(&body, &needs),
             body,
             parameters,
             fields,

@@ -1,9 +1,16 @@
 //! A planned statement: a query, a change of rows, or one of the statements that need no plan.
 
-use super::plan::{
-    ChangeFound, Delete, Field, Insert, Node, PointRead, Subplan, Update, estimate::Estimate, write::WritePlan,
+use super::{
+    actor::Need,
+    plan::{
+        ChangeFound, Delete, Field, Insert, Node, PointRead, Subplan, Update, estimate::Estimate, write::WritePlan,
+    },
+    utility::Utility,
 };
-use crate::base::types::DataType;
+use crate::{
+    base::types::DataType,
+    catalog::{Object, Privileges},
+};
 use std::sync::Arc;
 
 /// A bound, planned statement, ready to run any number of times.
@@ -19,13 +26,14 @@ pub struct Statement {
     /// Whether it asks for the size of a table or database, which must be estimated before it runs.
     pub reads_sizes: bool,
     pub multi_use: MultiUse,
+    pub writes: Writes,
     /// Subqueries in expressions. Those that are run once are run before the statement, in this order; their values are
     /// `Context::subplans`, and later ones may use earlier ones.
     pub subplans: Arc<[Subplan]>,
     /// What the optimizer expects of the plan in `body`.
     pub estimate: Estimate,
     /// The privileges that it takes to run it.
-    pub needs: Vec<crate::sql::actor::Need>,
+    pub needs: Vec<Need>,
     /// What runs in place of the plan in `body` whenever it can.
     pub program: Option<super::program::Program>,
     /// Set if the values of its parameters may give it a better plan.
@@ -51,6 +59,38 @@ pub enum MultiUse {
     Only,
 }
 
+/// Which tables a statement may write to or lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writes {
+    None,
+    /// Its dependencies, and what their triggers and foreign keys reach.
+    Named,
+    Any,
+}
+
+impl Writes {
+    pub(super) fn of(body: &Body, needs: &[Need]) -> Writes {
+        let mut writes = match body {
+            Body::Define(_) => return Writes::Any,
+            Body::Utility(Utility::Lock { .. }) => Writes::Named,
+            _ => Writes::None,
+        };
+        let changes = |needed: Privileges| {
+            [Privileges::INSERT, Privileges::UPDATE, Privileges::DELETE].into_iter().any(|it| needed.contains(it))
+        };
+        for need in needs {
+            match *need {
+                Need::Routine { may_write: true, .. } => return Writes::Any,
+                // The view may have a trigger.
+                Need::Named(Object::View(_), needed) if changes(needed) => return Writes::Any,
+                Need::Table(_, needed) | Need::ThroughView(_, _, needed) if changes(needed) => writes = Writes::Named,
+                _ => {}
+            }
+        }
+        writes
+    }
+}
+
 /// What a statement does.
 #[derive(Clone, Debug)]
 pub enum Body {
@@ -67,7 +107,7 @@ pub enum Body {
     /// Anything that changes the catalog.
     Define(crate::sql::define::Define),
     /// Transactions, settings, cursors, COPY, and so on.
-    Utility(crate::sql::utility::Utility),
+    Utility(Utility),
 }
 
 impl Body {

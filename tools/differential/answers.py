@@ -1,6 +1,7 @@
 """Compares the answers to random queries with PostgreSQL's, and with their own ternary logic partitions."""
 import re
 import sys
+import time
 from collections import Counter
 from typing import Any
 
@@ -48,17 +49,17 @@ def difference(distdb: Connection, postgres: Connection, query: Query) -> str:
     return problem and f'{problem} in the partitions of {query.partitions[0]}'
 
 
-def load(connection: Connection, seed: int, is_distdb: bool) -> Generator:
+def load(connection: Connection, seed: int, declares_partitions: bool) -> Generator:
     generator = Generator(seed)
     connection.execute('DROP TABLE IF EXISTS long, t1, t2, t3, t4')
-    for statement in generator.setup(is_distdb):
+    for statement in generator.setup(declares_partitions):
         connection.execute(statement.encode())
     return generator
 
 
-def load_indexed(connection: Connection, seed: int, is_distdb: bool) -> Indexed:
+def load_indexed(connection: Connection, seed: int, declares_partitions: bool) -> Indexed:
     indexed = Indexed(seed)
-    for statement in indexed.setup(is_distdb):
+    for statement in indexed.setup(declares_partitions):
         connection.execute(statement.encode())
     return indexed
 
@@ -82,8 +83,8 @@ def control_fails(distdb: Connection, postgres: Connection) -> bool:
     return all(difference(distdb, postgres, query) for query in (Query('SELECT a FROM t1'), incomplete))
 
 
-def check_queries(distdb: Connection, postgres: Connection, first_seed: int, count: int) -> tuple[int, int]:
-    """Returns how many queries have passed and failed."""
+def check_queries(distdb: Connection, postgres: Connection, first_seed: int, count: int, pause: float) -> tuple[int, int]:
+    """Returns how many queries have passed and failed. With a `pause`, distdb chooses the partitions during it."""
     if not control_fails(distdb, postgres):
         sys.exit('the control was not noticed, so the comparison proves nothing')
     if missing := unreached_plans(distdb):
@@ -92,9 +93,10 @@ def check_queries(distdb: Connection, postgres: Connection, first_seed: int, cou
     for done in range(0, count, QUERIES_PER_SEED):
         seed = first_seed + done // QUERIES_PER_SEED
         load(postgres, seed, False)
-        generator = load(distdb, seed, True)
+        generator = load(distdb, seed, declares_partitions=not pause)
         load_indexed(postgres, seed, False)
-        indexed = load_indexed(distdb, seed, True)
+        indexed = load_indexed(distdb, seed, declares_partitions=not pause)
+        time.sleep(pause)
         for number in range(min(QUERIES_PER_SEED, count - done)):
             query = generator.query() if number % INDEXED_PERIOD else indexed.query()
             if problem := difference(distdb, postgres, query):

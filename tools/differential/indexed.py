@@ -26,7 +26,7 @@ class Indexed:
     def several(self, make: Callable[[], str], separator: str) -> str:
         return separator.join(make() for _ in range(self.random.choice([2, 2, 2, 3, 4, 20])))
 
-    def setup(self, is_distdb: bool) -> list[str]:
+    def setup(self, declares_partitions: bool) -> list[str]:
         placement = self.pick(*PLACEMENTS)
 
         def array() -> str:
@@ -36,7 +36,7 @@ class Indexed:
         statements = [
             'DROP TABLE IF EXISTS big, few',
             'CREATE TABLE big (k int, id int, a int, b bigint, c text, d numeric, u smallint, n int, PRIMARY KEY (k, id))'
-            + (placement if is_distdb else ''),
+            + (placement if declares_partitions else ''),
             ("INSERT INTO big SELECT g % 150, g / 150, nullif(g * 7 % 151, 9), nullif(g * 13 % 149, 7), "
             "(ARRAY['a', 'A', 'b'])[g % 3 + 1] || nullif(g % 101, 3), nullif(g % 97, 5) / 2.0, CASE WHEN g % 200 > 0 THEN g END, 0 "
             f'FROM generate_series(0, {ROWS - 1}) g'),

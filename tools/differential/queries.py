@@ -47,13 +47,13 @@ class Generator:
             'date': f"(DATE '2024-02-27' + {number})",
         }[kind]
 
-    def setup(self, is_distdb: bool) -> list[str]:
+    def setup(self, declares_partitions: bool) -> list[str]:
         """Each table is partitioned by hash or by range in distdb, and gets some indexes."""
         statements = []
         for table, count in TABLE_ROWS.items():
             placement = self.pick('', ' PARTITION BY RANGE (id) WITH (bounds = \'{5,20}\')', ' WITH (partitions = 3)')
             columns = 'id int PRIMARY KEY, a int, b bigint, c text, d numeric(8,2), e bool, f date'
-            statements.append(f'CREATE TABLE {table} ({columns}){placement if is_distdb else ""}')
+            statements.append(f'CREATE TABLE {table} ({columns}){placement if declares_partitions else ""}')
             kinds = ['int', 'int', 'text', 'numeric', 'bool', 'date']
             rows = [f'({", ".join([str(key)] + [self.literal(kind) for kind in kinds])})' for key in range(count)]
             statements += [f'INSERT INTO {table} VALUES {", ".join(rows)}'] if rows else []
@@ -61,7 +61,7 @@ class Generator:
             statements += [f'CREATE INDEX ON {table} {index}' for index in indexes if self.chance(0.35)]
             statements += [f'ANALYZE {table}'] if self.chance(0.6) else []
         placement = self.pick('', " PARTITION BY RANGE (id) WITH (bounds = '{5,20,700}')")
-        return statements + first_rows.setup(self.random, placement if is_distdb else '')
+        return statements + first_rows.setup(self.random, placement if declares_partitions else '')
 
     def column(self, kind: str, scope: Scope) -> str:
         return f'{self.random.choice(scope)}.{self.random.choice(COLUMNS[kind])}'

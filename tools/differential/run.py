@@ -30,12 +30,12 @@ from writes.script import parse
 from writes.server import Server
 
 
-def create_database(addresses: str) -> list[str]:
+def create_database(addresses: str, clauses: str = '') -> list[str]:
     """Returns the options that connect to it, for each address."""
     nodes = [f'host={host} port={port} user=postgres dbname=' for host, _, port in (it.rpartition(':') for it in addresses.split(','))]
     with psycopg.connect(nodes[0] + 'postgres', autocommit=True) as server:
         server.execute('DROP DATABASE IF EXISTS differential')
-        server.execute('CREATE DATABASE differential')
+        server.execute(f'CREATE DATABASE differential {clauses}'.encode())
     return [options + 'differential' for options in nodes]
 
 
@@ -59,6 +59,8 @@ def main() -> int:
     parser.add_argument('--shrink', type=float, default=60, metavar='SECONDS',
                         help='how long to shrink each script that fails (default 60)')
     parser.add_argument('--row-programs', choices=['on', 'off'], default='on', help='the value of distdb.row_programs (default on)')
+    parser.add_argument('--pause', type=float, default=0, metavar='SECONDS',
+                        help='for --queries: declare no partitioning, and give distdb this time to split the tables (default 0)')
     arguments = parser.parse_args()
     try:
         texts = [(str(path), path.read_text().splitlines()) for path in arguments.replay or []]
@@ -69,8 +71,14 @@ def main() -> int:
         parser.error(str(error))
     if arguments.against and arguments.shortcuts is None and not shortcut_files:
         parser.error('--against applies only to the scripts of --shortcuts')
+    if arguments.pause < 0:
+        parser.error('--pause must not be negative')
+    if arguments.pause and (arguments.privileges or arguments.text_search is not None or arguments.shortcuts or arguments.writes or texts):
+        parser.error('--pause applies only to --queries')
     seeds = range(arguments.seed, arguments.seed + (arguments.writes or arguments.shortcuts or 0))
-    distdb, postgres = create_database(arguments.distdb), create_database(arguments.postgres)
+    # The node's defaults may have another locale than PostgreSQL's C.
+    locale = "LOCALE 'C'" if arguments.text_search is None else ''
+    distdb, postgres = create_database(arguments.distdb, locale), create_database(arguments.postgres)
     with psycopg.connect(distdb[0], autocommit=True) as server:
         server.execute(f'ALTER DATABASE differential SET distdb.row_programs = {arguments.row_programs}'.encode())
     if arguments.privileges:
@@ -82,7 +90,7 @@ def main() -> int:
         against = [arguments.against] if arguments.against else [OFF, POSTGRES]
         passed, failed = check_shortcuts(distdb, postgres, against, shortcut_files or generated, arguments.shrink)
     elif arguments.writes is None and not files:
-        passed, failed = check_queries(connect(distdb[0]), connect(postgres[0]), arguments.seed, arguments.queries)
+        passed, failed = check_queries(connect(distdb[0]), connect(postgres[0]), arguments.seed, arguments.queries, arguments.pause)
     else:
         scripts = files or ((f'seed {seed}', Generator(seed, arguments.skip).script()) for seed in seeds)
         passed, failed = check_writes(Server('distdb', distdb), Server('postgres', postgres), scripts, arguments.shrink)

@@ -7,7 +7,7 @@
 //! No position of an entry is a proper prefix of a bound unless it is the entry's whole key, so keys compare with bounds as their
 //! positions do. To keep that true, an index that is built anew keeps its keyspace only if that still [`fits`].
 
-use super::{Catalog, Index, Keyspace, Table, key_text::key_values};
+use super::{Catalog, Index, Keyspace, Partitioner, ReplicationMode, Table, key_text::key_values};
 use crate::base::{
     ids::{IndexId, KeyspaceId, TabletId},
     key,
@@ -36,6 +36,27 @@ impl IndexPlacement {
     /// The one in a list of `name=value`.
     pub fn among(parameters: &[String]) -> Option<IndexPlacement> {
         parameters.iter().rev().find_map(|it| IndexPlacement::named(it.strip_prefix(PLACEMENT)?.strip_prefix('=')?))
+    }
+}
+
+/// The kind of a table whose indexes cannot have keyspaces.
+pub fn obstacle(catalog: &Catalog, table: &Table) -> Option<&'static str> {
+    if table.id.is_temporary() {
+        return Some("temporary");
+    }
+    let rows = catalog.keyspace(table.keyspace)?;
+    // The key-value calls cannot write to an index with its own partitions.
+    obstacle_in_options(rows.replication.mode, matches!(rows.partitioner(), Partitioner::Ring { .. }))
+        .or_else(|| catalog.is_namespace(table).then_some("key-value"))
+}
+
+/// The same for any table with these options.
+pub fn obstacle_in_options(mode: ReplicationMode, is_ring: bool) -> Option<&'static str> {
+    match mode {
+        ReplicationMode::Leader => Some("leader-follower"),
+        ReplicationMode::Multi => Some("multi-leader"),
+        // The tablets of a ring belong to their nodes, and take no ranges.
+        ReplicationMode::Raft => is_ring.then_some("ring"),
     }
 }
 

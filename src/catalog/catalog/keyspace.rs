@@ -11,7 +11,7 @@ use crate::base::{
     zone::Zone,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 /// How the tablets of a keyspace are replicated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -238,6 +238,14 @@ impl Keyspace {
             _ => partition.start.as_slice() <= position,
         };
         self.partitions.partition_point(is_reached).saturating_sub(1)
+    }
+
+    /// The range partitions that overlap the keys from `start` to before `end`. A partition's bound consists of whole columns of the
+    /// partition key, so a key compares with it as its position does.
+    #[inline]
+    pub fn pids_between(&self, start: &[u8], end: Option<&[u8]>) -> Range<usize> {
+        let all = &self.partitions;
+        self.pid_at(start)..end.map_or(all.len(), |end| all.partition_point(|it| *it.start < *end))
     }
 
     /// The tablet that has a position.

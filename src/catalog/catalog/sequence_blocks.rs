@@ -270,22 +270,22 @@ impl SequenceBlocks {
     }
 
     /// Gives out up to `count` values for any node, if this version of the counter has reserved the node's block. The result is the
-    /// last value that was given out before.
-    pub fn share(&self, id: CounterId, version: u64, count: u32) -> Option<i64> {
+    /// last value that was given out before, the increment, and the number of values.
+    fn advance(&self, id: CounterId, version: u64, count: u32) -> Option<(i64, i64, i64)> {
         let mut entries = self.entries();
         let block = entries.get_mut(&id).filter(|entry| !entry.is_claimed)?.block.as_mut();
         let block = block.filter(|block| block.version == version)?;
-        let before = block.value.last_value;
-        block.advance(count);
-        Some(before)
+        Some((block.value.last_value, block.options.increment, block.advance(count)))
+    }
+
+    /// Gives out up to `count` values of the block that this version of the counter has reserved. Returns the value before them.
+    pub fn share(&self, id: CounterId, version: u64, count: u32) -> Option<i64> {
+        self.advance(id, version, count).map(|(before, ..)| before)
     }
 
     /// The same with the values as the result, if there are any.
     pub fn take_run(&self, id: CounterId, version: u64, count: u32) -> Option<SequenceRun> {
-        let mut entries = self.entries();
-        let block = entries.get_mut(&id).filter(|entry| !entry.is_claimed)?.block.as_mut();
-        let block = block.filter(|block| block.version == version)?;
-        let (before, increment, count) = (block.value.last_value, block.options.increment, block.advance(count));
+        let (before, increment, count) = self.advance(id, version, count)?;
         (count > 0).then(|| SequenceRun { first: before + increment, count, increment })
     }
 

@@ -16,7 +16,7 @@ use crate::{
         ids::{KeyspaceId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Catalog, Index, IndexPlacement, Partitioner, ReplicationMode, Table, index_keyspace},
+    catalog::{Index, IndexPlacement, Table, index_keyspace},
     coordinator::{dml, execution::Execution, jobs::home},
     error::{Error, Result},
 };
@@ -54,25 +54,11 @@ impl Alteration<'_> {
     }
 }
 
-/// The kind of a table whose indexes cannot have keyspaces.
-pub fn obstacle(catalog: &Catalog, table: &Table) -> Option<&'static str> {
-    if table.id.is_temporary() {
-        return Some("temporary");
-    }
-    let keyspace = catalog.keyspace(table.keyspace)?;
-    match keyspace.replication.mode {
-        ReplicationMode::Leader => Some("leader-follower"),
-        ReplicationMode::Multi => Some("multi-leader"),
-        // The tablets of a ring belong to their nodes, and take no ranges.
-        ReplicationMode::Raft if matches!(keyspace.partitioner(), Partitioner::Ring { .. }) => Some("ring"),
-        ReplicationMode::Raft => (catalog.is_namespace(table) || catalog.is_built_in(table)).then_some("key-value"),
-    }
-}
-
 /// Whether an index is to have its own keyspace. `by_default` counts if it declares nothing. Fails if what it declares is impossible.
-fn wants_keyspace(execution: &Execution<'_>, table: &Table, index: &Index, by_default: bool) -> Result<bool> {
+pub fn wants_keyspace(execution: &Execution<'_>, table: &Table, index: &Index, by_default: bool) -> Result<bool> {
     let router = execution.connection.core.shard.router();
-    let (obstacle, is_by_value) = (obstacle(&execution.connection.catalog(), table), index.unique || index.hash);
+    let obstacle = index_keyspace::obstacle(&execution.connection.catalog(), table);
+    let is_by_value = index.unique || index.hash;
     let Some(placement) = index.declared_placement() else {
         let is_usual = table.is_auto && is_by_value && router.is_enabled(Feature::IndexKeyspaces);
         return Ok(obstacle.is_none() && (by_default || is_usual));

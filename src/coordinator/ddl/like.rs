@@ -10,7 +10,8 @@ use super::{
 use crate::{
     base::ids::{ColumnId, TableId},
     catalog::{
-        Address, CheckConstraint, Index, IndexColumn, IndexState, KeyExpression, Table, recorded::StatisticsObject,
+        Address, CheckConstraint, Index, IndexColumn, IndexState, KeyExpression, Table, index_keyspace,
+        recorded::StatisticsObject,
     },
     coordinator::execution::Execution,
     error::Result,
@@ -158,8 +159,8 @@ async fn copy_index(execution: &mut Execution<'_>, id: TableId, index: &Index, c
         keyspace: None,
         ..index.clone()
     };
-    if super::index_placement::obstacle(&execution.connection.catalog(), &table).is_some() {
-        copy.parameters.retain(|parameter| !parameter.starts_with(crate::catalog::index_keyspace::PLACEMENT));
+    if index_keyspace::obstacle(&execution.connection.catalog(), &table).is_some() {
+        copy.parameters.retain(|parameter| !parameter.starts_with(index_keyspace::PLACEMENT));
     }
     let name_of = |column: ColumnId| match IndexColumn::ascending(column).expression() {
         None => table.columns[usize::from(column.0)].name.clone(),

@@ -14,7 +14,7 @@ use crate::{
     },
     catalog::{
         Catalog, Keyspace, MultiOptions, Partitioner, Partitioning, Placement, Replication, ReplicationMode,
-        SQL_PARTITIONS_PER_SHARD, Table, auto, replacement,
+        SQL_PARTITIONS_PER_SHARD, Table, auto, index_keyspace, replacement,
     },
     cluster::Topology,
     coordinator::{
@@ -71,7 +71,11 @@ pub async fn start(
         Some(declared) => keyspace::require_auto_partitioning(execution).map(|()| declared.clone())?,
         None => partitioning(&core.shard.control().topology(), table, old, replication.mode),
     };
-    definition::takes_index_keyspaces(table, replication.mode, matches!(partitioning, Partitioning::Ring { .. }))?;
+    if index_keyspace::obstacle_in_options(replication.mode, matches!(partitioning, Partitioning::Ring { .. }))
+        .is_some()
+    {
+        definition::check_none_declared_global(table)?;
+    }
     changed.is_auto = partitioning == Partitioning::Auto;
     changed.keyspace = keyspace::for_table(execution, &changed, &Placement { partitioning, replication }).await?;
     let (catalog, topology) = (execution.connection.catalog_mut()?, core.shard.control().topology());
@@ -107,17 +111,17 @@ pub fn replication_of(catalog: &Catalog, table: TableId) -> Option<Replication> 
 
 /// The partitioning that declares a keyspace's partitions. The default number of one mode becomes that of the other.
 fn partitioning(topology: &Topology, table: &Table, old: &Keyspace, mode: ReplicationMode) -> Partitioning {
-    let starts = old.partitions().iter().filter(|partition| !partition.is_merging).map(|it| it.start.clone());
+    let bounds = home::bounds_of(old);
     match old.partitioner() {
         _ if table.is_auto && mode == ReplicationMode::Raft => Partitioning::Auto,
         _ if table.is_auto => Partitioning::Hash { partitions: mode.default_partitions() },
         Partitioner::Ring { tokens_per_node, .. } => Partitioning::Ring { partitions_per_node: *tokens_per_node },
-        Partitioner::Range => Partitioning::Range { bounds: starts.skip(1).collect() },
+        Partitioner::Range => Partitioning::Range { bounds },
         Partitioner::Hash { .. } => {
             let cores: usize = topology.members.values().map(|member| usize::from(member.cores)).sum();
             let usual = cores * usize::from(SQL_PARTITIONS_PER_SHARD);
             let default = old.replication.mode.default_partitions().map_or(usual, usize::from);
-            let partitions = match starts.count() {
+            let partitions = match bounds.len() + 1 {
                 count if count == default || follows_cores(old) => mode.default_partitions(),
                 count => Some(u16::try_from(count).unwrap_or(u16::MAX)),
             };

@@ -1,6 +1,6 @@
 //! A transaction of a background job that changes the catalog, together with rows of any tablets. It needs no session.
 
-use super::pause::Pause;
+use super::pause::{Pause, WRITERS_WAIT_MAX};
 use crate::{
     base::{
         boxed::boxed,
@@ -17,9 +17,6 @@ use crate::{
 use futures_lite::future::or;
 use std::{future::pending, rc::Rc, sync::Arc, time::Duration};
 
-/// How long a table's open writers are waited for. New ones go on meanwhile, but for pauses of up to 8 seconds. Those would grow
-/// during a longer wait.
-const WRITERS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long a lock is waited for while other sessions queue behind this transaction.
 const BLOCKING_WAIT_MAX: Duration = Duration::from_millis(250);
 /// How long [`await_catalog_commit`] waits.
@@ -68,12 +65,21 @@ impl CatalogTransaction {
     }
 
     /// The same with a table locked in ACCESS EXCLUSIVE mode. It fails with 55P03 rather than keep the table's writers waiting
-    /// for other schema changes. READ COMMITTED sessions do not use the table until its end (`pause.rs`).
-    pub async fn begin_with_table(core: &Rc<Core>, table: TableId) -> Result<CatalogTransaction> {
+    /// for other schema changes. If it `pauses`, READ COMMITTED sessions do not use the table until its end (`pause.rs`).
+    pub async fn begin_with_table(core: &Rc<Core>, table: TableId, pauses: bool) -> Result<CatalogTransaction> {
         let cancel = Rc::new(Cancel::default());
         let process = Process { core: core.clone(), id: core.register(core.shard.env().random_u64() as i32, &cancel) };
         let deadline = core.shard.env().now() + WRITERS_WAIT_MAX;
-        let pause = cancel.race(boxed(Pause::of_table(core, table, None))).await?;
+        let pause = match pauses {
+            true => Some(cancel.race(boxed(Pause::of_table(core, table, None))).await?),
+            false => None,
+        };
+        let overdue = async {
+            match &pause {
+                Some(pause) => pause.overdue().await,
+                None => pending().await,
+            }
+        };
         let (mut transaction, briefly) = (Transaction::begin(core.shard.kv()), Some(BLOCKING_WAIT_MAX));
         transaction.begin_statement();
         cancel
@@ -82,9 +88,9 @@ impl CatalogTransaction {
         let fencing = Fencing { yields: true, ..Fencing::default() };
         // The pause has waited for writers too, and a job names its obstacle only after a failure.
         let left = deadline.saturating_sub(core.shard.env().now()).max(BLOCKING_WAIT_MAX);
-        transaction.fence_table(table, fencing, Some(left), or(cancel.requested(), pause.overdue())).await?;
+        transaction.fence_table(table, fencing, Some(left), or(cancel.requested(), overdue)).await?;
         transaction.lock_catalog(briefly, cancel.requested()).await?;
-        Ok(CatalogTransaction { transaction, _process: process, _pause: Some(pause) })
+        Ok(CatalogTransaction { transaction, _process: process, _pause: pause })
     }
 
     /// The catalog with the changes of this transaction.

@@ -3,7 +3,11 @@
 //! A database's small tables share a *home tablet*, so that their transactions commit in one phase. It is not stored: it is the tablet
 //! that has most of them, so it follows them when their tablet is merged away or they are restored elsewhere.
 
-use super::{placement::pool_for, sizes::auto_split_bytes, spread};
+use super::{
+    placement::pool_for,
+    sizes::{AUTO_PIECE_SHARE, auto_split_bytes},
+    spread,
+};
 use crate::{
     base::ids::{KeyspaceId, TabletId},
     catalog::{Catalog, Keyspace, Partition, Partitioner, Replication, Table, auto},
@@ -64,8 +68,8 @@ pub fn bounds_of(keyspace: &Keyspace) -> Vec<Vec<u8>> {
     keyspace.partitions().iter().skip(1).filter(|it| !it.is_merging).map(|it| it.start.clone()).collect()
 }
 
-/// How many partitions so many bytes begin in. They are a fifth below the size at which they would be split again.
+/// How many partitions so many bytes begin in.
 pub fn partitions_for(topology: &Topology, bytes: u64) -> usize {
     let most = auto_split_bytes(topology, bytes).max(1);
-    if bytes <= most { 1 } else { ((bytes + bytes / 4 + most / 2) / most).max(2) as usize }
+    if bytes <= most { 1 } else { ((bytes as f64 / (AUTO_PIECE_SHARE * most as f64)).round() as usize).max(2) }
 }

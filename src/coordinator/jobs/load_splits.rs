@@ -1,5 +1,6 @@
 //! Splits the partitions that overload a core, and merges them again when they are cold. It runs every `hot-spot-interval` on the
-//! core that leads the system tablet, and judges the operations of that interval. It leaves `auto` keyspaces to `auto_placement`.
+//! core that leads the system tablet, and judges the operations of that interval. It leaves `auto` keyspaces to `auto_placement`, which
+//! keeps small tables together and so starts from hot cores, not from hot partitions.
 //!
 //! Every split lowers the sum of the squares of the cores' loads, so a steady load causes only a few. A load that a bound cannot
 //! divide for long, such as one hot key or ascending keys, causes none. A new leader starts its observations over.

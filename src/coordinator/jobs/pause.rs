@@ -34,8 +34,9 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 /// The longest hold that a conversion outlasts by keeping others waiting. It is that of a table lock which yields.
 const CONVERSION_HOLD_MAX: Duration = Duration::from_secs(8);
-/// How long a conversion waits for the writers of any isolation level before its pause.
-const WRITERS_WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long a job waits for a table's open writers of any isolation level. Under a table lock that yields, new ones go on meanwhile
+/// but for pauses of up to 8 seconds, which would grow during a longer wait.
+pub(super) const WRITERS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The least time that holders get to finish, and a conversion to take its locks.
 const PATIENCE_MIN: Duration = Duration::from_millis(250);
 const LOCK_PATIENCE_MIN: Duration = Duration::from_secs(1);

@@ -5,11 +5,12 @@
 
 use crate::{
     base::ids::{DatabaseId, KeyspaceId, TableId},
-    catalog::{Catalog, Object, Privileges, SQL_KEYSPACE, Table},
+    catalog::{Catalog, SQL_KEYSPACE, Table},
     sql::{
         access::Need,
         define::Define,
         plan::{Body, Statement},
+        statement::Writes,
         syntax::table_change::AlterTable,
         utility::Utility,
     },
@@ -89,40 +90,27 @@ fn calls_routines(catalog: &Catalog, table: &Table) -> bool {
 #[derive(Clone)]
 pub struct Use {
     pub statement: Arc<Statement>,
-    /// CALL or DO. The plan of a DO block names no routine.
-    pub is_routine: bool,
-}
-
-/// Which tables a statement may write to or lock.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Writes {
-    None,
-    Named,
-    Any,
 }
 
 impl Use {
     #[inline]
     fn writes(&self) -> Writes {
-        let mut writes = match &self.statement.body {
-            _ if self.is_routine => return Writes::Any,
-            Body::Define(define) => return if waits_for_job(define) { Writes::None } else { Writes::Any },
-            Body::Utility(Utility::Lock { .. }) => Writes::Named,
-            _ => Writes::None,
-        };
-        let changes = |needed: Privileges| {
-            [Privileges::INSERT, Privileges::UPDATE, Privileges::DELETE].into_iter().any(|it| needed.contains(it))
-        };
-        for need in &self.statement.needs {
-            match *need {
-                Need::Routine { may_write: true, .. } => return Writes::Any,
-                // The view may have a trigger.
-                Need::Named(Object::View(_), needed) if changes(needed) => return Writes::Any,
-                Need::Table(_, needed) | Need::ThroughView(_, _, needed) if changes(needed) => writes = Writes::Named,
-                _ => {}
-            }
+        match self.statement.writes {
+            Writes::Any if self.waits_for_job() => Writes::None,
+            writes => writes,
         }
-        writes
+    }
+
+    /// Whether it is DDL that works online. It repeats its own steps, and must not hold up the switch that it waits for.
+    fn waits_for_job(&self) -> bool {
+        let Body::Define(define) = &self.statement.body else { return false };
+        match define {
+            Define::CreateIndex(create) => create.concurrently,
+            Define::Reindex(reindex) => reindex.concurrently,
+            Define::AlterIndex { .. } => true,
+            Define::AlterTable { actions, .. } => matches!(actions[..], [AlterTable::SetReplication { .. }]),
+            _ => false,
+        }
     }
 
     fn tables(&self) -> impl Iterator<Item = TableId> + '_ {
@@ -138,17 +126,6 @@ impl Use {
             (_, Writes::Named) => subject.is_reached_from(catalog, self.tables()),
             (_, Writes::None) => self.tables().any(|table| subject.includes(catalog, table)),
         }
-    }
-}
-
-/// Whether it is DDL that works online. It repeats its own steps, and must not hold up the switch that it waits for.
-fn waits_for_job(define: &Define) -> bool {
-    match define {
-        Define::CreateIndex(create) => create.concurrently,
-        Define::Reindex(reindex) => reindex.concurrently,
-        Define::AlterIndex { .. } => true,
-        Define::AlterTable { actions, .. } => matches!(actions[..], [AlterTable::SetReplication { .. }]),
-        _ => false,
     }
 }
 
@@ -237,8 +214,7 @@ impl Holds {
     /// When the oldest cursor that may use the subject was opened.
     pub fn cursor_since(&self, subject: Subject, catalog: &Catalog) -> Option<Duration> {
         // A session that waits for a conversion cannot close its cursors.
-        let waits = |it: &Use| matches!(&it.statement.body, Body::Define(define) if waits_for_job(define));
-        if matches!(subject, Subject::Table(_)) && self.running.borrow().as_ref().is_some_and(waits) {
+        if matches!(subject, Subject::Table(_)) && self.running.borrow().as_ref().is_some_and(Use::waits_for_job) {
             return None;
         }
         let cursors = self.cursors.borrow();

@@ -139,6 +139,7 @@ impl Binder<'_> {
         if self.relation(&name).is_none()
             && let Some(relation) = relations::relation(name.schema.as_deref(), &name.name)
         {
+            relation.feature().map_or(Ok(()), |feature| self.context.statistics.require_feature(feature))?;
             if relation.is_for_superusers() {
                 self.context.state.need(crate::sql::actor::Need::Superuser(self.lookup.owner, relation.name));
             }

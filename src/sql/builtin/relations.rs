@@ -3,6 +3,7 @@
 use super::placement;
 use crate::{
     base::{
+        features::Feature,
         sqlstate::SqlState,
         types::{DataType, KINDS, TypeKind},
     },
@@ -29,6 +30,11 @@ impl Relation {
     /// Whether it shows password verifiers, or values of every table.
     pub fn is_for_superusers(&self) -> bool {
         matches!(self.name, "pg_authid" | "pg_shadow" | "pg_statistic" | "pg_statistic_ext_data")
+    }
+
+    /// The feature without which some node may lack it, and so could not run a view or routine that names it.
+    pub(crate) fn feature(&self) -> Option<Feature> {
+        (self.name == "index_conversions").then_some(Feature::AutoPartitioning)
     }
 
     /// Whether PostgreSQL stores it as a table.

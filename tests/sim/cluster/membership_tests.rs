@@ -224,6 +224,31 @@ fn row_security_waits_for_the_last_upgrade() {
 }
 
 #[test]
+fn auto_tables_and_their_system_view_wait_for_the_last_upgrade() {
+    const CHANGES: [&str; 2] = [
+        "CREATE TABLE t (k INT PRIMARY KEY) WITH (partitioning = 'auto')",
+        "CREATE VIEW v AS SELECT * FROM system.index_conversions",
+    ];
+    with_machines_of(plan(1), |scenario| async move {
+        let [old, _, upgraded] = &scenario.machines.all[..] else { panic!("three nodes") };
+        old.build.borrow_mut().features =
+            Features::supported().without(Features(1 << Feature::AutoPartitioning as u32));
+        scenario.begin_with_table().await;
+        scenario.env.sleep(BALANCED).await;
+        for change in CHANGES {
+            let refused = ask(&mut session(upgraded), change).await.unwrap_err();
+            assert_eq!(refused.state(), SqlState::FEATURE_NOT_SUPPORTED, "{change}: {refused:?}");
+        }
+
+        old.build.replace(Build::current());
+        restart(&scenario, old).await;
+        for change in CHANGES {
+            insist(&scenario, upgraded, change).await;
+        }
+    });
+}
+
+#[test]
 fn a_transaction_that_outlasts_an_upgrade_expects_what_it_wrote_before() {
     // As a leader of the older build does once its list is full.
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsAborts);

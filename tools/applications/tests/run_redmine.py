@@ -30,7 +30,9 @@ end
 for part in ["app", "bin", "config", "db", "lib", "public"]:
     ignored = shutil.ignore_patterns("database.yml*", "secret_key.txt", "plugin_assets")
     shutil.copytree(Path("/usr/share/redmine") / part, part, ignore=ignored, ignore_dangling_symlinks=True)
-for part in ["Gemfile", "Rakefile", "config.ru"]:
+# Debian's Gemfile takes the database driver from the system's configuration, which may name none.
+Path("Gemfile").write_text(Path("/usr/share/redmine/Gemfile").read_text().replace("Dir['/usr/share/redmine/", "Dir['"))
+for part in ["Rakefile", "config.ru"]:
     shutil.copy(Path("/usr/share/redmine") / part, part)
 for folder in ["config", "instances/default/config"]:
     Path(folder).mkdir(parents=True, exist_ok=True)

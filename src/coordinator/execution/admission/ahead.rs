@@ -37,7 +37,7 @@ fn has_batch_reads(connection: &Connection) -> bool {
 /// What [`admit`](super::admit) would give for a statement that shares the clock of the running one, if that takes no wait.
 pub fn admit_ahead(connection: &mut Connection, plan: &CachedPlan) -> Option<Admitted> {
     let statement =
-        plan.cached(connection).filter(|it| has_no_obstacle(connection, it) && try_hold_ahead(connection, plan, it))?;
+        plan.cached(connection).filter(|it| has_no_obstacle(connection, it) && try_hold_ahead(connection, it))?;
     connection.note_plan(&statement);
     Some(Admitted(statement))
 }

@@ -1,24 +1,15 @@
 //! Makes a READ COMMITTED statement a holder of its tables (`state/holds.rs`), unless a job is switching one of them.
 
 use crate::{
-    coordinator::{
-        execution::plan::CachedPlan,
-        state::{connection::Connection, holds::Use, pauses},
-    },
+    coordinator::state::{connection::Connection, holds::Use, pauses},
     error::Result,
     kv::Level,
     sql::{
-        parse::Tree,
         plan::{Body, Statement},
         utility::Utility,
     },
 };
 use std::sync::Arc;
-
-#[inline]
-fn use_of(plan: &CachedPlan, statement: &Arc<Statement>) -> Use {
-    Use { statement: statement.clone(), is_routine: matches!(plan.parsed().tree(), Tree::Routine(_)) }
-}
 
 #[inline]
 fn is_paused(connection: &Connection, used: &Use) -> bool {
@@ -27,13 +18,13 @@ fn is_paused(connection: &Connection, used: &Use) -> bool {
 
 /// False if the statement must [`wait`], and then be planned again.
 #[inline]
-pub(super) fn try_hold(connection: &Connection, plan: &CachedPlan, statement: &Arc<Statement>) -> bool {
+pub(super) fn try_hold(connection: &Connection, statement: &Arc<Statement>) -> bool {
     if connection.settings.level() != Level::ReadCommitted
         || matches!(statement.body, Body::Utility(Utility::Empty | Utility::Begin { .. } | Utility::Rollback { .. }))
     {
         return true;
     }
-    let used = use_of(plan, statement);
+    let used = Use { statement: statement.clone() };
     if is_paused(connection, &used) {
         return false;
     }
@@ -43,11 +34,11 @@ pub(super) fn try_hold(connection: &Connection, plan: &CachedPlan, statement: &A
 
 /// The same for a statement that runs ahead of its turn. Its reads need no hold: if they fail, it runs again in its turn.
 #[inline]
-pub(super) fn try_hold_ahead(connection: &Connection, plan: &CachedPlan, statement: &Arc<Statement>) -> bool {
+pub(super) fn try_hold_ahead(connection: &Connection, statement: &Arc<Statement>) -> bool {
     if connection.settings.level() != Level::ReadCommitted {
         return true;
     }
-    let used = use_of(plan, statement);
+    let used = Use { statement: statement.clone() };
     if is_paused(connection, &used) {
         return false;
     }
@@ -56,9 +47,9 @@ pub(super) fn try_hold_ahead(connection: &Connection, plan: &CachedPlan, stateme
 }
 
 /// Waits for the end of the switch. Fails only if the statement is cancelled.
-pub(super) async fn wait(connection: &Connection, plan: &CachedPlan, statement: &Arc<Statement>) -> Result<()> {
+pub(super) async fn wait(connection: &Connection, statement: &Arc<Statement>) -> Result<()> {
     let waiting = async {
-        pauses::wait(&connection.core, &connection.activity, &use_of(plan, statement)).await;
+        pauses::wait(&connection.core, &connection.activity, &Use { statement: statement.clone() }).await;
         Ok(())
     };
     connection.cancel.race(waiting).await

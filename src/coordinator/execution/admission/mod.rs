@@ -179,7 +179,7 @@ pub async fn admit(
         Some(statement) => statement,
         None => current_plan(execution, plan, values, entry).await?,
     };
-    if execution.state.depth == 0 && !hold::try_hold(execution.connection, plan, &statement) {
+    if execution.state.depth == 0 && !hold::try_hold(execution.connection, &statement) {
         statement = boxed(plan_after_pause(execution, (plan, statement), values, entry)).await?;
     }
     // ANALYZE opens the transaction itself, and may then start it over after a failover.
@@ -200,11 +200,11 @@ async fn plan_after_pause(
     entry: Entry,
 ) -> Result<Arc<Statement>> {
     loop {
-        hold::wait(execution.connection, plan, &statement).await?;
+        hold::wait(execution.connection, &statement).await?;
         let admission = &mut execution.state.admission;
         (admission.skips_oracle, admission.reads_followers, admission.closed) = (false, false, None);
         statement = current_plan(execution, plan, values, entry).await?;
-        if hold::try_hold(execution.connection, plan, &statement) {
+        if hold::try_hold(execution.connection, &statement) {
             return Ok(statement);
         }
     }

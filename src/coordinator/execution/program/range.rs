@@ -2,7 +2,7 @@
 
 use super::{
     Flow, Read, Run, Stop,
-    keys::get_many,
+    keys::get_neighbours,
     probes::{Probes, Replies, ask, listed},
     steps::Rows,
 };
@@ -41,6 +41,11 @@ pub(super) async fn read<'a>(
     let wanted = page.or(range.is_closed.then_some(SHORT_ENTRIES_MAX)).ok_or(Stop::Declined)?;
     let (mut probes, mut replies) = (Probes::new(run, source, wanted)?, Replies::default());
     (probes.is_page, probes.call.reverse) = (page.is_some(), range.reverse);
+    if range.has_list() && page.is_none() && !range.has_lookups {
+        // One common value among several would pause the program.
+        probes.double_limit();
+    }
+    let wanted = probes.call.limit as usize;
     let in_turn = route(run, &mut probes, range, arguments).ok_or(Stop::Declined)?;
     let found = if in_turn.is_empty() {
         probes.first(run, &mut replies).await?
@@ -70,7 +75,7 @@ fn route(run: &Run<'_>, probes: &mut Probes<'_>, range: &RangeRead, arguments: A
     all.iter().for_each(|(bounds, _)| push_range(&bounds.start, bounds.end.as_deref(), &mut probes.call.ranges));
     match (&range.route, all) {
         (Route::All, _) => probes.add_all_tablets(),
-        (Route::InOrder, [(only, _)]) => return Some(partitions_of(keyspace, (&only.start, only.end.as_deref()))),
+        (Route::InOrder, [(only, _)]) => return Some(keyspace.pids_between(&only.start, only.end.as_deref())),
         (Route::InOrder, _) => add_partitions(probes)?,
         (Route::One(key), _) => {
             for (_, arguments) in all {
@@ -83,16 +88,10 @@ fn route(run: &Run<'_>, probes: &mut Probes<'_>, range: &RangeRead, arguments: A
     Some(0..0)
 }
 
-/// The partitions of a range keyspace that overlap a range of its keys.
-fn partitions_of(keyspace: &Keyspace, (start, end): (&[u8], Option<&[u8]>)) -> Range<usize> {
-    let partitions = keyspace.partitions();
-    keyspace.pid_at(start)..end.map_or(partitions.len(), |end| partitions.partition_point(|it| *it.start < *end))
-}
-
 /// Has a read ask the partitions that overlap its ranges. `None` if they are too many.
 fn add_partitions(probes: &mut Probes<'_>) -> Option<()> {
     let (keyspace, partitions) = (probes.layout.entries, probes.layout.entries.partitions());
-    let mut all = ranges(&probes.call.ranges).flat_map(|range| partitions_of(keyspace, range));
+    let mut all = ranges(&probes.call.ranges).flat_map(|(start, end)| keyspace.pids_between(start, end));
     let mut pids = Vec::from_iter(all.by_ref().take(CALLS_MAX * PARTITIONS_MAX));
     all.next().is_none().then_some(())?;
     pids.sort_unstable_by_key(|pid| (partitions[*pid].tablet, *pid));
@@ -163,7 +162,7 @@ async fn look_up(run: &Run<'_>, probes: &Probes<'_>, found: &[Entry<'_>]) -> Flo
         return Ok(source.decode_entries(&rows)?);
     }
     let keys = row_keys((source, probes.layout.rows), lacking.iter().map(|entry| **entry))?;
-    let read = get_many(run, &source.table, &keys).await?;
+    let read = get_neighbours(run, &source.table, keys).await?;
     for (entry, row) in lacking.into_iter().zip(&read) {
         // The general plan reports an entry without a row.
         entry.1 = row.as_deref().ok_or(Stop::Declined)?;

@@ -6,6 +6,7 @@ use crate::{
     catalog::{
         Catalog,
         index_conversion::{Conversion, is_convertible, of_index},
+        index_keyspace,
     },
     coordinator::state::shared::Core,
     txn::Broken,
@@ -38,8 +39,7 @@ pub(super) fn decide(
     }
     let ignores_writes = core.shard.transactions().is_broken(Broken::IgnoresIndexWrites);
     let due = rates.into_iter().filter_map(|((id, oid), (saved, written))| {
-        // The key-value calls cannot write to an index with its own partitions.
-        let table = catalog.table(id).filter(|table| !catalog.is_namespace(table))?;
+        let table = catalog.table(id).filter(|table| index_keyspace::obstacle(catalog, table).is_none())?;
         let index = table.indexes.iter().find(|index| index.oid == oid)?;
         let pays = (saved > HOPS_PER_ENTRY * written || ignores_writes) && saved >= SAVED_SHARE_MIN * hot_ops;
         let is_due = pays && is_convertible(table, index) && of_index(index).is_none() && streaks.extend(oid) >= ROUNDS;

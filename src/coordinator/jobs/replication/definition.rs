@@ -2,7 +2,7 @@
 
 use crate::{
     base::{ids::TableId, sqlstate::SqlState},
-    catalog::{Catalog, IndexPlacement, IndexState, MultiOptions, Partitioner, ReplicationMode, Table},
+    catalog::{Catalog, IndexPlacement, IndexState, MultiOptions, Table, index_keyspace},
     cluster::Topology,
     coordinator::jobs::home,
     error::{Error, Result},
@@ -33,13 +33,10 @@ pub fn changed(catalog: &Catalog, table: &Table, multi: Option<&MultiOptions>) -
     Ok(changed)
 }
 
-/// Whether a table's indexes can have keyspaces under these options. Fails if they cannot, and one was declared so.
-pub fn takes_index_keyspaces(table: &Table, mode: ReplicationMode, is_ring: bool) -> Result<bool> {
-    if mode == ReplicationMode::Raft && !is_ring {
-        return Ok(true);
-    }
+/// Fails if an index was declared to have its own keyspace, which the table's new options rule out.
+pub fn check_none_declared_global(table: &Table) -> Result<()> {
     let declared = table.indexes.iter().find(|index| index.declared_placement() == Some(IndexPlacement::Global));
-    let Some(index) = declared else { return Ok(false) };
+    let Some(index) = declared else { return Ok(()) };
     Err(refused(SqlState::FEATURE_NOT_SUPPORTED, table, &format!("index \"{}\" has placement = 'global'", index.name))
         .with_hint("That needs Raft and no ring. Use ALTER INDEX … RESET (placement) first."))
 }
@@ -53,8 +50,10 @@ pub fn place_indexes(
     earlier: Option<&Table>,
 ) -> Result<()> {
     let rows = catalog.keyspace(changed.keyspace).cloned().ok_or_else(super::copy::outdated)?;
-    let is_ring = matches!(rows.partitioner(), Partitioner::Ring { .. });
-    let is_possible = takes_index_keyspaces(changed, rows.replication.mode, is_ring)?;
+    let is_possible = index_keyspace::obstacle(catalog, changed).is_none();
+    if !is_possible {
+        check_none_declared_global(changed)?;
+    }
     let earlier = earlier.filter(|earlier| earlier.columns == changed.columns);
     for place in 0..changed.indexes.len() {
         let index = &changed.indexes[place];

@@ -190,10 +190,10 @@ impl Source {
 
 /// About the bytes of the table's rows; `None` if a tablet does not answer.
 pub(super) async fn estimate(core: &Core, target: &Target) -> Option<u64> {
-    let (partitioner, mut bytes) = (target.old_keyspace.partitioner(), 0);
+    let (partitioner, mut bytes) = (target.old_keyspace().partitioner(), 0);
     let (start, end) = (partitioner.start().into(), partitioner.end().map(Into::into));
     let request = Proto(MedianRequest { table: target.table.id.0, start, end, index: 0 });
-    for (tablet, _) in target.old_keyspace.tablets() {
+    for (tablet, _) in target.old_keyspace().tablets() {
         bytes +=
             core.shard.router().call(tablet, calls::FindMedian { request: request.clone() }).await.ok()?.0.row_bytes;
     }
@@ -224,7 +224,7 @@ fn replicas(core: &Core, tablet: TabletId) -> Result<Vec<Place>> {
 pub(super) async fn fence(core: &Core, target: &Target, version: u64) -> Result<()> {
     let fence = Fence { keyspace: target.table.id.0, token: version, catalog: version, ..Fence::default() };
     let mut calling = Vec::new();
-    for (tablet, _) in target.old_keyspace.tablets() {
+    for (tablet, _) in target.old_keyspace().tablets() {
         let places = replicas(core, tablet)?;
         let newest_replica = places.last().map_or(0, |newest| newest.incarnation);
         for place in places {

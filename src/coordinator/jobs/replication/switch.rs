@@ -30,13 +30,13 @@ const CLOSED_MAX: Duration = Duration::from_secs(8);
 const MULTI_CLOSED_MAX: Duration = Duration::from_secs(3);
 
 /// One attempt. After a failure the writers go on, and the copy stays valid.
-pub(super) async fn run(core: &Rc<Core>, copy: &mut TableCopy) -> Result<()> {
+pub(super) async fn run(core: &Rc<Core>, copy: &mut TableCopy, pauses: bool) -> Result<()> {
     let (id, is_multi) = (copy.target.table.id, copy.target.table.is_multi());
     check_hints_delivered(core, &copy.target).await?;
     // Unrelated schema changes are waited for here, while no writer is blocked.
     let unlocked = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await;
     unlocked.map_err(|error| blocked(error, CATALOG_LOCKED))?.rollback().await;
-    let locked = CatalogTransaction::begin_with_table(core, id).await;
+    let locked = CatalogTransaction::begin_with_table(core, id, pauses).await;
     let mut transaction =
         locked.map_err(|error| blocked(error, "an open transaction uses the table or the catalog"))?;
     let catalog = transaction.catalog();
@@ -105,7 +105,7 @@ async fn check_hints_delivered(core: &Core, target: &Target) -> Result<()> {
     }
     let is_in_pool = move |tablet: TabletId| {
         topology.is_removed(tablet)
-            || target.old_keyspace.tablets().any(|(own, _)| topology.pool_of(own) == topology.pool_of(tablet))
+            || target.old_keyspace().tablets().any(|(own, _)| topology.pool_of(own) == topology.pool_of(tablet))
     };
     let ask = move |node: NodeId| async move {
         let seat = Seat { node, core: ShardId(0) };

@@ -47,8 +47,7 @@ type Entry = (Vec<u8>, Option<Vec<u8>>);
 /// A table and its replacement, as an attempt has found them.
 pub(super) struct Target {
     pub table: Arc<Table>,
-    pub old_keyspace: Arc<Keyspace>,
-    /// That one, and then those of the indexes.
+    /// That of the rows, and then those of the indexes.
     old_keyspaces: Vec<Arc<Keyspace>>,
     pub hidden: Arc<Table>,
     /// The epochs in which leader-follower tablets were first read or written. A later leader may lack some of those rows.
@@ -65,7 +64,6 @@ impl Target {
         let ids = std::iter::once(table.keyspace).chain(BTreeSet::from_iter(table.keyspaces().skip(1)));
         Ok(Target {
             old_keyspaces: ids.map(|id| catalog.keyspace(id).cloned().ok_or_else(outdated)).collect::<Result<_>>()?,
-            old_keyspace: catalog.keyspace(table.keyspace).cloned().ok_or_else(outdated)?,
             table,
             hidden: catalog.table(hidden).cloned().ok_or_else(outdated)?,
             epochs: RefCell::default(),
@@ -73,6 +71,11 @@ impl Target {
             stamp: Cell::new(stamp),
             stamps_end: Timestamp(stamp.0 + Timestamp::from_millis(RESERVED_MILLIS).0),
         })
+    }
+
+    /// The keyspace of the table's rows.
+    pub fn old_keyspace(&self) -> &Keyspace {
+        &self.old_keyspaces[0]
     }
 
     /// Where the table's rows and index entries are.
