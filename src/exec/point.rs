@@ -3,6 +3,7 @@
 use super::{
     expr::{Context, Expr, constant},
     plan::{Gather, Node, Targets},
+    spans::fits,
 };
 use crate::{
     base::{ids::TabletId, key, value::Value},
@@ -10,13 +11,13 @@ use crate::{
     error::{Error, Result},
 };
 
-/// Encodes the values of a whole primary key, as they stand in a row's key; `None` if one is NULL, which no key is.
+/// Encodes the values of a whole primary key, as they stand in a row's key; `None` if one is NULL or beyond the range of its column.
 pub fn encode_key(table: &Table, values: &[Expr], context: &Context) -> Result<Option<Vec<u8>>> {
     let mut encoded = Vec::with_capacity(32);
     for (position, expression) in table.key_positions().zip(values) {
         let Some(column) = table.columns.get(position) else { return Ok(None) };
         let value = constant(expression, context)?;
-        if matches!(value, Value::Null) {
+        if matches!(value, Value::Null) || value.as_integer().is_some_and(|number| !fits(number, column.data_type)) {
             return Ok(None);
         }
         key::encode_value(&value, column.data_type, false, false, &mut encoded);
@@ -39,8 +40,8 @@ pub fn locate(
 pub fn tablet_of(table: &Table, columns: &[u8], catalog: &Catalog) -> Result<(TabletId, Vec<u8>)> {
     let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table without a keyspace"))?;
     let key = super::modify::row_key_of(table, keyspace.partitioner().buckets(), columns)?;
-    let tablet = keyspace.tablet_of_key(table, &key).ok_or_else(|| Error::internal("a key without a shard"))?;
-    Ok((tablet, key))
+    let tablet = keyspace.only_tablet().or_else(|| keyspace.tablet_of_key(table, &key));
+    Ok((tablet.ok_or_else(|| Error::internal("a key without a shard"))?, key))
 }
 
 /// The only row that can be changed, and where it is, if its whole primary key is given.

@@ -63,12 +63,17 @@ impl KeyColumn {
             return (!self.finds_null).then_some(Encoded::Null);
         }
         let number = value.as_integer()?;
-        let fits = match self.data_type.kind {
-            TypeKind::Int2 => i16::try_from(number).is_ok(),
-            TypeKind::Int4 => i32::try_from(number).is_ok(),
-            _ => true,
-        };
-        (!fits).then_some(if number > 0 { Encoded::AboveAll } else { Encoded::BelowAll })
+        (!fits(number, self.data_type)).then_some(if number > 0 { Encoded::AboveAll } else { Encoded::BelowAll })
+    }
+}
+
+/// Whether a column of this type can hold an integer.
+#[inline]
+pub(crate) fn fits(number: i64, data_type: DataType) -> bool {
+    match data_type.kind {
+        TypeKind::Int2 => i16::try_from(number).is_ok(),
+        TypeKind::Int4 => i32::try_from(number).is_ok(),
+        _ => true,
     }
 }
 

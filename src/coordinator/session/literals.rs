@@ -27,6 +27,7 @@ use crate::{
             shape::Shape,
         },
         plan::Statement,
+        program::ReadProgram,
         routines::sequence::checked_rows,
     },
 };
@@ -56,7 +57,10 @@ pub(super) fn find(connection: &Connection, key: &PlanKey<'_>, text: &str) -> st
 fn apply(connection: &Connection, plan: &GenericPlan, shape: &Shape<'_>) -> Option<Found> {
     // Without the program nothing would notice that these values select many rows.
     if let Some(program) = program::of(&plan.shared.statement).filter(|program| program.may_prove_long())
-        && (program.is_paused() && !program.is_due() || connection.settings.consistency().max_staleness.is_some())
+        && let is_stale = connection.settings.consistency().max_staleness.is_some()
+        && (is_stale || program.is_paused())
+        && needs_program(&plan.shared.statement, program)
+        && (is_stale || !program.is_due())
     {
         return None;
     }
@@ -70,7 +74,11 @@ fn apply(connection: &Connection, plan: &GenericPlan, shape: &Shape<'_>) -> Opti
 pub(super) fn depends_on_program(prepared: &Prepared, statement: &Statement) -> bool {
     prepared.parsed().is_stand_in()
         && !statement.parameters.is_empty()
-        && program::of(statement).is_some_and(|program| program.may_prove_long())
+        && program::of(statement).is_some_and(|program| program.may_prove_long() && needs_program(statement, program))
+}
+
+fn needs_program(statement: &Statement, program: &ReadProgram) -> bool {
+    !(program.chain.groups_rows() && generic::is_exact_total(statement))
 }
 
 /// Makes the entry for the shape of a text that has just got the plan `own`. It fails only if the statement is cancelled.

@@ -43,6 +43,7 @@ pub mod merge;
 mod merge_append;
 pub(crate) mod merge_join;
 pub(crate) mod normalized;
+pub mod one_batch;
 mod operator;
 pub mod partition;
 mod parts;

@@ -17,13 +17,21 @@ use crate::{
 pub struct RowKeys {
     index: IndexId,
     columns: Vec<KeyColumn>,
+    /// The primary key follows the columns of an entry.
+    is_plain: bool,
+    is_global: bool,
     key: Vec<u8>,
+    /// The partition of the last row, which often has the next one too.
+    pid: usize,
 }
 
 impl RowKeys {
     /// For an index other than the primary key.
     pub fn new(table: &Table, index: IndexId) -> Result<RowKeys> {
-        Ok(RowKeys { index, columns: key_columns(table, index)?, key: Vec::with_capacity(64) })
+        let (is_plain, is_global) =
+            table.index(index).map_or((true, true), |it| (!it.unique && !it.is_inverted(), it.is_global()));
+        let (columns, key) = (key_columns(table, index)?, Vec::with_capacity(64));
+        Ok(RowKeys { index, columns, is_plain, is_global, key, pid: usize::MAX })
     }
 
     /// The tablet and the user key of the row of an entry, which was read on the tablet `own`.
@@ -38,20 +46,37 @@ impl RowKeys {
         let Some((.., columns)) = key::split(entry) else {
             return Err(Error::corrupt("an index entry without a prefix"));
         };
-        let primary_key = match table.index(self.index) {
+        let primary_key = match if self.is_plain { None } else { table.index(self.index) } {
             Some(index) if index.unique => Some(table.entry_row_key(index, value)),
-            Some(index) if index.is_inverted() => behind_token(columns),
-            _ => self.behind_columns(columns),
+            Some(_) => behind_token(columns),
+            None => self.behind_columns(columns),
         };
         let primary_key = primary_key.ok_or_else(|| Error::corrupt("an index entry cannot be decoded"))?;
         let position = keyspace.partitioner().position(table.partition_key(primary_key));
         // A follower is sent only scans whose rows are in its own tablet.
-        let is_elsewhere = table.is_placed_by_own_columns(self.index) && own.as_follower().is_none();
-        let tablet = if is_elsewhere { keyspace.tablet_at(&position) } else { own };
+        let is_elsewhere = self.is_global && own.as_follower().is_none();
+        let tablet = if is_elsewhere { self.tablet_at(keyspace, &position) } else { own };
         self.key.clear();
         self.key.extend_from_slice(&key::prefix(table.storage, IndexId::PRIMARY, position.bucket()));
         self.key.extend_from_slice(primary_key);
         Ok((tablet, &self.key))
+    }
+
+    /// Whether the rows may be in other tablets than their entries.
+    #[inline]
+    pub(super) fn is_global(&self) -> bool {
+        self.is_global
+    }
+
+    fn tablet_at(&mut self, keyspace: &Keyspace, position: &[u8]) -> TabletId {
+        let partitions = keyspace.partitions();
+        let is_same = keyspace.partitioner().is_ordered()
+            && partitions.get(self.pid).is_some_and(|last| self.pid == 0 || *last.start <= *position)
+            && partitions.get(self.pid + 1).is_none_or(|next| *position < *next.start);
+        if !is_same {
+            self.pid = keyspace.pid_at(position);
+        }
+        partitions[self.pid].tablet
     }
 
     /// The primary key's bytes in an entry of an index that is not unique.

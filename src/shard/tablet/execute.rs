@@ -60,6 +60,10 @@ impl Tablet {
             TabletRequest::Get(_) | TabletRequest::GetVouched(_) | TabletRequest::GetVersion(_) => {
                 self.start_get(request)?
             }
+            TabletRequest::GetMany(ref call) => match self.try_read_many(&call.view, &call.keys) {
+                Some(values) => done(TabletReply::GetMany(values)),
+                None => Started::Waiting(request),
+            },
             TabletRequest::BufferWrites(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;

@@ -21,6 +21,10 @@ use crate::{
 use futures_lite::future::try_zip;
 use std::pin::Pin;
 
+/// Bounds of a read of several keys that does not yield, and is repeated if one key has to wait.
+const KEYS_AT_ONCE_MAX: usize = 16;
+const BYTES_AT_ONCE_MAX: usize = 64 << 10;
+
 /// A tablet that this core served when the handle was made. Cheap to clone.
 #[derive(Clone)]
 pub struct Tablet {
@@ -100,6 +104,27 @@ impl Tablet {
             Look::Own(value) => LocalRead::Own(value),
             Look::Wait(_) | Look::Read => LocalRead::WouldWait,
         })
+    }
+
+    /// Copies of the values of a few keys, if they are short and none needs a wait. The read that may wait reports any error.
+    #[inline(never)]
+    pub(super) fn try_read_many(&self, view: &ReadView, keys: &[Vec<u8>]) -> Option<Vec<Option<Vec<u8>>>> {
+        let may_read = keys.len() <= KEYS_AT_ONCE_MAX
+            && (!self.is_replicated() || self.may_read_at_once(view, keys.first()?))
+            && self.transactions.owns_at_once(view, keys);
+        let (mut values, mut room) = (may_read.then(|| Vec::with_capacity(keys.len()))?, BYTES_AT_ONCE_MAX);
+        for key in keys {
+            let copy = |value: &[u8]| {
+                room = room.checked_sub(value.len())?;
+                Some(value.to_vec())
+            };
+            match self.transactions.look_with(view, key, copy).ok()? {
+                Look::Value(None) | Look::Own(None) => values.push(None),
+                Look::Value(Some(copy)) | Look::Own(Some(copy)) => values.push(Some(copy?)),
+                Look::Wait(_) | Look::Read => return None,
+            }
+        }
+        Some(values)
     }
 
     /// The committed version of a key. The outer `None` means that the read would wait.

@@ -134,10 +134,37 @@ impl Transactions {
     pub async fn check_read(&self, view: &ReadView, keys: &[Vec<u8>]) -> Result<(), Failure> {
         self.check_own_writes(view)?;
         let Some(ownership) = self.ownership(view).await? else { return Ok(()) };
-        keys.iter().try_for_each(|key| self.check_key_at(&ownership, key, view))
+        self.check_keys_at(&ownership, keys, view)
     }
 
-    /// The same for a read of one key that does not wait. `false`: the row is changing, so [`Transactions::check_read`] must decide.
+    /// Whether that check passes without waiting.
+    pub(crate) fn owns_at_once(&self, view: &ReadView, keys: &[Vec<u8>]) -> bool {
+        self.0.retained.held.current.borrow().as_ref().is_none_or(|ownership| {
+            self.commit_before(view, &self.0.retained.held.key).is_none()
+                && self.check_keys_at(ownership, keys, view).is_ok()
+        })
+    }
+
+    /// The keys are mostly of one index, whose owned positions are then looked up only once.
+    fn check_keys_at(&self, ownership: &Ownership, keys: &[Vec<u8>], view: &ReadView) -> Result<(), Failure> {
+        let catalog = self.0.catalog.borrow();
+        let of_first = keys.first().filter(|_| !ownership.is_unreadable()).and_then(|first| {
+            let (storage, index, ..) = key::split(first).filter(|(storage, ..)| !storage.is_temporary())?;
+            let table = catalog.table_of_storage(storage)?;
+            let keyspace = catalog.keyspace(table.keyspace_of(index))?;
+            let then = ownership.since(keyspace.id, view.snapshot)?.first()?;
+            Some((first.first_chunk::<{ key::PREFIX_BYTES }>(), table, keyspace.partitioner(), &then.owned))
+        });
+        let is_owned = |key: &[u8]| {
+            of_first.is_some_and(|(prefix, table, partitioner, owned)| {
+                prefix == key.first_chunk()
+                    && partitioner.position_of_key(table, key).is_some_and(|it| owned.contains(&it))
+            })
+        };
+        keys.iter().filter(|key| !is_owned(key.as_slice())).try_for_each(|key| self.check_key_at(ownership, key, view))
+    }
+
+    /// The check for a read of one key that does not wait. `false`: the row is changing, so [`Transactions::check_read`] must decide.
     #[inline]
     pub fn try_check_read(&self, view: &ReadView, key: &[u8]) -> Result<bool, Failure> {
         let current = self.0.retained.held.current.borrow();

@@ -1,7 +1,7 @@
 //! Predicates that an index can serve, and the bounds that they become.
 
 use super::{
-    key_value::{column_of, is_constant, key_value},
+    key_value::{bound_value, column_of, is_constant},
     narrowed_bounds, prefixes, subnets, zoned_bounds,
 };
 use crate::{
@@ -201,8 +201,8 @@ pub fn equality(key: usize, data_type: DataType, candidates: &[Candidate<'_>]) -
     let here = || candidates.iter().filter(|candidate| candidate.column == key);
     for candidate in here() {
         let value = match &candidate.kind {
-            Kind::Equal(value) => key_value(value, data_type, true),
-            Kind::Is(value) => key_value(&truth(*value), data_type, true),
+            Kind::Equal(value) => bound_value(value, data_type, true),
+            Kind::Is(value) => bound_value(&truth(*value), data_type, true),
             _ => None,
         };
         if let Some(value) = value {
@@ -216,7 +216,7 @@ pub fn equality(key: usize, data_type: DataType, candidates: &[Candidate<'_>]) -
     }
     for candidate in here() {
         let Kind::In(list) = &candidate.kind else { continue };
-        let values: Option<Vec<_>> = list.iter().map(|value| key_value(value, data_type, true)).collect();
+        let values: Option<Vec<_>> = list.iter().map(|value| bound_value(value, data_type, true)).collect();
         let Some(values) = values else { continue };
         let arrays = values.iter().any(|value| value.data_type().array);
         let count = if arrays { ARRAY_GUESS } else { values.len() as f64 };
@@ -286,7 +286,7 @@ pub fn range(key: usize, data_type: DataType, candidates: &[Candidate<'_>]) -> O
         if end.is_some() {
             continue;
         }
-        let exact = key_value(value, data_type, false).map(|value| (value, included));
+        let exact = bound_value(value, data_type, false).map(|value| (value, included));
         whole.extend(exact.is_some().then_some(candidate.conjunct));
         *end = exact.or_else(|| Some((narrowed_bounds::limit(value, data_type, is_upper)?, true)));
         from.extend(end.is_some().then_some(candidate.conjunct));

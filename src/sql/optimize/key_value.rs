@@ -62,6 +62,19 @@ pub fn key_value(value: &Expr, column: DataType, equality: bool) -> Option<Expr>
     }
 }
 
+/// The same for the bound of a scan, which takes an integer parameter of any width as it is: whoever makes the key checks that it fits.
+/// Many drivers send all integers as `bigint`.
+pub fn bound_value(value: &Expr, column: DataType, equality: bool) -> Option<Expr> {
+    match value {
+        Expr::Parameter { data_type, .. }
+            if is_integer(*data_type) && is_integer(column) && width(*data_type) > width(column) =>
+        {
+            Some(value.clone())
+        }
+        _ => key_value(value, column, equality),
+    }
+}
+
 fn integer(value: &Expr, from: DataType, column: DataType, equality: bool) -> Option<Expr> {
     let cast = |operand: &Expr| Expr::Cast { operand: Box::new(operand.clone()), to: column, explicit: false };
     if width(from) <= width(column) {
@@ -86,7 +99,7 @@ fn integer(value: &Expr, from: DataType, column: DataType, equality: bool) -> Op
     if !equality {
         return None;
     }
-    // A parameter of a wider type: one that does not fit becomes NULL, which equals nothing.
+    // A value of a wider type: one that does not fit becomes NULL, which equals nothing.
     let (low, high) = match column.kind {
         TypeKind::Int2 => (i64::from(i16::MIN), i64::from(i16::MAX)),
         _ => (i64::from(i32::MIN), i64::from(i32::MAX)),

@@ -1,4 +1,4 @@
-//! Index bounds for a number column that is compared with a value of a wider type: `integer` with a `bigint` that is not known yet,
+//! Index bounds for a number column that is compared with a value of a wider type: `integer` with a computed `bigint`,
 //! or `real` with `double precision`. The bound is the nearest value of the column's type, and the comparison stays in the filter.
 
 use super::{folded, key_value::is_integer};

@@ -26,7 +26,7 @@ use crate::{
     catalog::{Catalog, Keyspace, Table},
     error::Result,
     sql::{
-        expr::Expr,
+        expr::{Aggregate, Expr},
         plan::{JoinKind, Node, Scan, SortKey},
         statement::Statement,
     },
@@ -73,6 +73,11 @@ pub struct Chain {
 impl Chain {
     fn has_join(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, Step::Join(_)))
+    }
+
+    /// Whether one of its steps makes one row of several.
+    pub fn groups_rows(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Distinct(_) | Step::Aggregate { .. }))
     }
 
     /// Whether one of its joins may repeat a row.
@@ -171,6 +176,12 @@ pub enum Step {
     Sort(Vec<(usize, SortKey)>),
     Limit(Limit),
     Join(Box<Join>),
+    /// With the types of the columns.
+    Distinct(Vec<DataType>),
+    Aggregate {
+        groups: Vec<Expr>,
+        aggregates: Vec<Aggregate>,
+    },
 }
 
 /// LIMIT and OFFSET.

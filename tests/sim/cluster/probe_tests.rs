@@ -54,7 +54,7 @@ async fn open(meter: &Meter, node: usize) -> Session {
 }
 
 /// Those without ORDER BY are compared in any order.
-const QUERIES: [&str; 15] = [
+const QUERIES: [&str; 17] = [
     "* FROM t WHERE near = 40",
     "* FROM t WHERE far = 39",
     "* FROM t WHERE code = 201",
@@ -70,6 +70,8 @@ const QUERIES: [&str; 15] = [
     "* FROM t WHERE a >= 9 ORDER BY a, b LIMIT 150",
     "* FROM t WHERE code >= 195 ORDER BY code LIMIT 10",
     "* FROM t ORDER BY code DESC LIMIT 4",
+    "a, count(*), sum(v) FROM t WHERE near BETWEEN 39 AND 41 GROUP BY a",
+    "DISTINCT near FROM t WHERE a BETWEEN 17 AND 22 ORDER BY near DESC LIMIT 11",
 ];
 const OWN_WRITES: &str = "BEGIN; DELETE FROM t WHERE code IN (5, 202); UPDATE t SET v = 9 WHERE code IN (39, 201); \
                           INSERT INTO t VALUES (20, 11, 7, 3, 2, 1)";

@@ -23,16 +23,21 @@ pub fn suits_all_values(statement: &Statement) -> bool {
     if statement.dependencies.is_empty() || statement.sensitivity.is_some() || !reads_only_tables(statement) {
         return false;
     }
-    let scans = scans(statement);
+    // Only the program of a point read may run subqueries.
+    statement.program.is_some() && !matches!(statement.body, Body::PointRead(_))
+        || scans(statement).iter().all(|scan| is_by_key(scan))
+        || is_exact_total(statement)
+}
+
+/// Whether a plan gives one row, and is the best one however many it reads.
+pub fn is_exact_total(statement: &Statement) -> bool {
     // Such as a sum over a range: it reads no entry in vain, and looks up no row.
     let is_exact = |scan: &Scan| {
         scan.filter.is_none() && !scan.bounds.is_empty() && (scan.covered || scan.index == IndexId::PRIMARY)
     };
-    // Only the program of a point read may run subqueries.
-    statement.program.is_some() && !matches!(statement.body, Body::PointRead(_))
-        || scans.iter().all(|scan| is_by_key(scan))
-        || matches!(scans[..], [scan] if is_exact(scan) && statement.estimate.rows <= 1.0)
-            && all_nodes(statement, ignores_order)
+    statement.estimate.rows <= 1.0
+        && matches!(scans(statement)[..], [scan] if is_exact(scan))
+        && all_nodes(statement, ignores_order)
 }
 
 /// False if the order of another index could let an operator stop early, which pays for a value with many rows.

@@ -74,7 +74,10 @@ pub(super) async fn row_of_entry<'a>(
         None => tablet_of(table, table.entry_row_key(index, value), catalog).map(|found| row = Some(found)),
     };
     get(run, table, (tablet, &key), read).await?;
-    run.reads.0.push((source, tablet, Read::Scan));
+    // In that mode a program with scans runs only outside a transaction (`try_read`), so nothing remembers them.
+    if !matches!(run.mode, Mode::Cached) || source.reread.is_none() {
+        run.reads.0.push((source, tablet, Read::Scan));
+    }
     let Some((tablet, key)) = row else { return Ok(batch) };
     get(run, table, (tablet, &key), |row| source.push(row, &mut batch)).await?;
     // The general plan reports an entry without a row.
@@ -238,6 +241,28 @@ pub(super) async fn get_many(run: &Run<'_>, table: &Table, keys: &[(TabletId, Ve
         missing.iter().zip(rest.into_iter().flatten()).try_for_each(|(place, value)| keep(*place, value))?;
     }
     Ok(values)
+}
+
+/// The same for keys that are often neighbours. If they are in one tablet of another core of a single node, they go into its call as
+/// they are.
+pub(super) async fn get_neighbours(
+    run: &Run<'_>,
+    table: &Table,
+    placed: Vec<(TabletId, Vec<u8>)>,
+) -> Flow<Vec<Option<Vec<u8>>>> {
+    let (router, count) = (run.shard.router(), placed.len());
+    let shared = placed.first().map(|(tablet, _)| *tablet).filter(|first| {
+        matches!(run.mode, Mode::Leaders)
+            && !router.has_other_nodes()
+            && placed.iter().all(|(tablet, _)| tablet == first)
+            && router.tablets().peek(*first).is_none()
+    });
+    let Some(tablet) = shared else { return boxed(get_many(run, table, &placed)).await };
+    let mut keys = Vec::with_capacity(count);
+    keys.extend(placed.into_iter().map(|(_, key)| key));
+    let values = router.call(tablet, calls::GetMany { view: run.view.of_table(table), keys }).await?;
+    let is_short = values.len() == count && values.iter().flatten().map(Vec::len).sum::<usize>() <= BATCH_BYTES;
+    if is_short { Ok(values) } else { Err(Stop::TooLong) }
 }
 
 /// The values of the keys at some places, which have the same tablet.

@@ -70,6 +70,13 @@ impl<'a> Probes<'a> {
         Ok(Probes { source, layout, call, homes: Vec::new(), is_page: false })
     }
 
+    /// Doubles the limit, unless the replies might then be too many to merge.
+    pub fn double_limit(&mut self) {
+        if 2 * self.call.limit as usize * self.layout.entries.tablets().len() <= MERGED_ENTRIES_MAX {
+            self.call.limit *= 2;
+        }
+    }
+
     /// Has it ask every tablet of the index.
     #[inline]
     pub fn add_all_tablets(&mut self) {

@@ -12,13 +12,13 @@ use crate::{
     },
     error::Result,
     sql::{
-        execute::compare_keys,
+        execute::one_batch::{aggregate, distinct, sort},
         expr::{Expr, constant, evaluate, project_at_once, select_at_once},
-        plan::{JoinKind, SortKey},
+        plan::JoinKind,
         program::read::{Access, Arguments, Chain, Join, Step, keys_match},
     },
 };
-use std::{borrow::Cow, cmp::Ordering};
+use std::borrow::Cow;
 
 /// The most keys that a join looks up in an index, one after the other.
 const INDEX_KEYS_MAX: usize = 32;
@@ -115,7 +115,11 @@ pub(super) async fn apply<'a>(run: &mut Run<'a>, steps: &'a [Step], mut rows: Ro
                     *batch = batch.slice(wanted.start, wanted.end.min(batch.rows) - wanted.start);
                 }
             }
+            Step::Aggregate { groups, aggregates } => {
+                *batch = run.evaluate(|context| aggregate(batch, groups, aggregates, context)).await?;
+            }
             _ if batch.rows == 0 => {}
+            Step::Distinct(types) => distinct(batch, types),
             Step::Filter(condition) => {
                 let passed = run.evaluate(|context| select_at_once(condition, batch, context)).await?;
                 rows.keep(&passed);
@@ -136,20 +140,6 @@ pub(super) fn pick(batch: &mut Batch, positions: &[usize]) {
     }
     let mut columns = Vec::from_iter(std::mem::take(&mut batch.columns).into_iter().map(Some));
     batch.columns = positions.iter().filter_map(|position| columns[*position].take()).collect();
-}
-
-fn sort(batch: &mut Batch, keys: &[(usize, SortKey)]) {
-    let mut order = Vec::from_iter(0..batch.rows as u32);
-    order.sort_by(|one, other| {
-        let by_key = |(position, key): &(usize, SortKey)| {
-            let column = &batch.columns[*position];
-            compare_keys(column, *one as usize, column, *other as usize, key)
-        };
-        keys.iter().map(by_key).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
-    });
-    if !order.is_sorted() {
-        *batch = batch.take(&order);
-    }
 }
 
 /// The values of an expression.

@@ -13,6 +13,7 @@
 //! anyway. Rows for states that grow (`array_agg`) are sorted by group on disk.
 
 mod accumulator;
+pub(super) mod at_once;
 mod collect;
 mod extremes;
 mod flags;

@@ -37,7 +37,7 @@ use std::{
 };
 
 /// The most entries that are read without a look at the clock: at once, and in a future.
-const ENTRIES_AT_ONCE_MAX: usize = 128;
+const ENTRIES_AT_ONCE_MAX: usize = 256;
 const ENTRIES_BETWEEN_YIELDS: usize = 64;
 
 /// Why a read has no reply.
@@ -100,7 +100,15 @@ async fn serve_later(fragments: Fragments, mut call: Probe) -> Result<Option<Vec
     let catalog = fragments.catalog();
     let Some(layout) = Layout::find(&catalog, &call) else { return Ok(None) };
     let reading = pin!(async {
-        let reply = read(&fragments, &mut parts, layout, &call).await.ok()?;
+        // A replicated tablet has mostly waited only for its read barrier.
+        let at_once = match &mut parts[..] {
+            [part] if part.tablet.is_replicated() => read_at_once(part, layout, &call),
+            _ => Err(Halt::Waits),
+        };
+        let reply = match at_once {
+            Err(Halt::Waits) => read(&fragments, &mut parts, layout, &call).await.ok()?,
+            reply => reply.ok()?,
+        };
         recheck(&parts, &call.view, &[]).await.ok().map(|()| reply)
     });
     // A key-value scan has no better way to read a slow tablet.

@@ -72,8 +72,8 @@ impl<'a> Reply<'a> {
             Some(row_keys) => row_keys,
             none => none.insert(RowKeys::new(table, *index)?),
         };
+        let (transactions, is_global) = (&tablet.transactions, row_keys.is_global());
         let (home, key) = row_keys.of_entry(table, rows, tablet.id, entry.0, entry.1)?;
-        let (transactions, is_global) = (&tablet.transactions, table.is_placed_by_own_columns(*index));
         // Only the ownership row tells where the row was at the snapshot, and whether it has left since the partition map was read.
         let (must_be_latest, owns) =
             (self.must_be_latest, |at: &ReadView| matches!(transactions.try_check_read(at, key), Ok(true)));

@@ -11,10 +11,11 @@ use crate::{
     sql::{
         actor::Need,
         execute::output_types,
-        expr::{Expr, functions::locks::locked_table},
+        expr::{Aggregate, Expr, functions::locks::locked_table},
         inverted::{Class, Key},
         plan::{
-            Bound, Generator, JoinKind, Node, PointRead, Scan, SortKey, SubplanRuns, Targets, coordinated::Nesting,
+            AggregateMode, Bound, Generator, JoinKind, Node, PointRead, Scan, SortKey, SubplanRuns, Targets,
+            coordinated::Nesting, expressions::of_aggregate, first_rows::repeatable_scan,
         },
         program::{KeyFormat, Operand, is_plain},
         spans::key_columns,
@@ -61,7 +62,7 @@ pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadPr
         _ => return None,
     };
     let Compiler { evaluates, has_scans, is_plain, locks, reads_lists, .. } = compiler;
-    if locks && chain.has_join() || !is_point && locks == plain_query(statement).is_some() {
+    if locks && (chain.has_join() || chain.groups_rows()) || !is_point && locks == plain_query(statement).is_some() {
         return None;
     }
     let is_plain = is_plain && reads_only_tables(statement);
@@ -203,8 +204,57 @@ impl<'a> Compiler<'a> {
             Node::TopN { input, keys, limit } => {
                 limited(sorted(self.chain(input, unlimited)?, keys)?, Some(limit), None, above)
             }
+            Node::Distinct { input } => {
+                let (mut chain, types) = (self.ungrouped(input, unlimited)?, output_types(input));
+                (!types.is_empty()).then_some(())?;
+                if !matches!(chain.steps.last(), Some(Step::Distinct(_))) {
+                    chain.steps.push(Step::Distinct(types));
+                }
+                Some(chain)
+            }
+            Node::Aggregate { input, mode: AggregateMode::Single, groups, aggregates } => {
+                self.aggregate(input, (groups, aggregates), unlimited)
+            }
+            Node::Aggregate { input, mode: AggregateMode::Final, .. } => self.split_aggregate(input, unlimited),
             node => self.join(node, Above { slot: None, ..unlimited }),
         }
+    }
+
+    /// The input of DISTINCT or an aggregate. One with a limit, as for `min` by an index, keeps its operators: a transaction then
+    /// remembers only the first rows as read.
+    fn ungrouped<'p>(&mut self, input: &'p Node, above: Above<'p>) -> Option<Chain> {
+        let chain = self.chain(input, above).filter(|_| above.slot.is_none())?;
+        (!chain.steps.iter().any(|step| matches!(step, Step::Limit(_)))).then_some(chain)
+    }
+
+    fn aggregate<'p>(
+        &mut self,
+        input: &'p Node,
+        (groups, aggregates): (&[Expr], &[Aggregate]),
+        above: Above<'p>,
+    ) -> Option<Chain> {
+        // The others collect or sort their values, which takes a budget of memory.
+        aggregates.iter().all(Aggregate::is_splittable).then_some(())?;
+        let mut chain = self.ungrouped(input, above)?;
+        self.evaluates = true;
+        self.is_plain &= aggregates.iter().flat_map(of_aggregate).chain(groups).all(is_plain);
+        chain.steps.push(Step::Aggregate { groups: groups.to_vec(), aggregates: aggregates.to_vec() });
+        Some(chain)
+    }
+
+    /// One step for a final aggregate and the partial ones that its input gathers.
+    fn split_aggregate<'p>(&mut self, input: &'p Node, above: Above<'p>) -> Option<Chain> {
+        let Node::Gather(gather) = input else { return None };
+        let Node::Aggregate { input, mode: AggregateMode::Partial, groups, aggregates } = &*gather.input else {
+            return None;
+        };
+        let above = Above { targets: Some(&gather.targets), reads_few: gather.reads_few, ..above };
+        let mut chain = self.aggregate(input, (groups, aggregates), above)?;
+        if repeatable_scan(input).is_some() && chain.source.reread.is_some() {
+            // As with operators, a snapshot may move past changes that leave the aggregates the same.
+            chain.source.reread = Some(gather.input.clone());
+        }
+        Some(chain)
     }
 
     /// All parts are read, also under a limit. So each must be short.
@@ -272,7 +322,7 @@ impl<'a> Compiler<'a> {
         let search = lookup.and_then(|it| it.search.as_ref());
         let partner = self.chain(right, Above { slot: lookup.map(|it| it.slot), ..above })?;
         let (lookup, is_by_row_key) = match &partner.access {
-            _ if partner.repeats_rows() => return None,
+            _ if partner.repeats_rows() || partner.groups_rows() => return None,
             Access::Key(key) => {
                 (lookup.filter(|_| key.inputs.iter().any(Input::is_joined)), partner.source.index == IndexId::PRIMARY)
             }
@@ -484,7 +534,8 @@ fn limited(mut chain: Chain, count: Option<&Expr>, offset: Option<&Expr>, above:
     }
     let operand = |expr: Option<&Expr>| expr.map_or(Some(None), |expr| Operand::of_key(expr).map(Some));
     let limit = Limit { count: operand(count)?, offset: operand(offset)? };
-    let is_first = !chain.steps.iter().any(|step| matches!(step, Step::Sort(_) | Step::Limit(_)));
+    let is_first =
+        !chain.groups_rows() && !chain.steps.iter().any(|step| matches!(step, Step::Sort(_) | Step::Limit(_)));
     if let (Access::Range(range), true) = (&mut chain.access, is_first && count.is_some()) {
         range.limit = Some(limit.clone());
     }

@@ -51,7 +51,7 @@ impl OneRow {
                     row.push(value);
                 }
             }
-            Step::Sort(_) | Step::Limit(_) | Step::Join(_) => return None,
+            Step::Sort(_) | Step::Limit(_) | Step::Join(_) | Step::Distinct(_) | Step::Aggregate { .. } => return None,
         }
         row.drain(..width);
         Some(true)
@@ -85,7 +85,7 @@ fn collect<'a>(steps: &'a [Step], expressions: &mut Vec<&'a Expr>) -> Option<()>
             Step::Filter(condition) => expressions.push(condition),
             Step::Project(list) => expressions.extend(list),
             Step::Pick(_) => {}
-            Step::Sort(_) | Step::Limit(_) => return None,
+            Step::Sort(_) | Step::Limit(_) | Step::Distinct(_) | Step::Aggregate { .. } => return None,
             Step::Join(join) => {
                 let is_by_key =
                     matches!(join.right.access, Access::Key(_)) && join.index_slot.is_none() && join.among.is_none();

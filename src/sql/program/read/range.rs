@@ -10,7 +10,7 @@ use crate::{
 };
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-/// How often a statement asks the oracle after a run without one has failed.
+/// How often a statement asks the oracle after two runs in a row without one have failed.
 const ORACLE_RUNS: u32 = 16;
 /// How often the number of entries that are read for a page may be doubled.
 const DOUBLINGS_MAX: u32 = 3;
@@ -83,7 +83,7 @@ impl RangeRead {
     }
 
     /// The ranges of the values of its list, each once and in the order of the scan, with the arguments that give its partition key.
-    /// `None` if there are more than `values_max`, or if an end is NULL or beyond the values of its column.
+    /// `None` if there are more than `values_max`, or if no value of its column meets an end.
     pub fn listed<'a>(
         &'a self,
         arguments: Arguments<'a>,
@@ -105,7 +105,7 @@ impl RangeRead {
         values.next().is_none().then_some(all)
     }
 
-    /// The range of a read without a list. `None` if a bound is NULL or beyond the values of its column.
+    /// The range of a read without a list. `None` if no value of its column meets a bound.
     pub fn bounds(&self, arguments: Arguments<'_>) -> Option<KeyBounds> {
         self.bounds_behind(encode(&self.equal, arguments)?, arguments)
     }
@@ -129,7 +129,12 @@ impl RangeRead {
             bytes.push(PRESENT);
             return Some((bytes, true));
         };
-        column.push(input.value(arguments), &mut bytes).then_some(())?;
+        if !column.push(input.value(arguments), &mut bytes) {
+            // An integer beyond the values of the column leaves this end open, or the range empty.
+            let is_upper = (side == 1) != column.descending;
+            bytes.push(PRESENT);
+            return ((input.value(arguments).as_integer()? > 0) == is_upper).then_some((bytes, true));
+        }
         for (column, ends) in further.iter().filter(|_| *is_included) {
             if !ends[side].as_ref().is_some_and(|(input, _)| column.push(input.value(arguments), &mut bytes)) {
                 break;
@@ -139,18 +144,20 @@ impl RangeRead {
     }
 
     /// Counts a run of the statement.
-    pub(super) fn count_run(&self) {
+    pub fn count_run(&self) {
         let _ = self.oracle_runs.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1));
     }
 
     /// Whether a run without the oracle is possible, and likely to succeed.
     pub fn may_skip_oracle(&self) -> bool {
-        !self.has_join && self.oracle_runs.load(Relaxed) == 0
+        !self.has_join && self.oracle_runs.load(Relaxed) <= 1
     }
 
-    /// Notes that such a run has failed, as a rule because the range has just changed.
+    /// Notes that such a run has failed, as a rule because the range has just changed. That costs about as much as the oracle, so one
+    /// failure alone changes nothing: its repetition counts as a run, and leaves a 1 that the next success clears.
     pub fn prefer_oracle(&self) {
-        self.oracle_runs.store(ORACLE_RUNS, Relaxed);
+        let is_first = self.oracle_runs.load(Relaxed) == 0;
+        self.oracle_runs.store(if is_first { 2 } else { ORACLE_RUNS + 1 }, Relaxed);
     }
 
     /// Forgets how often a page was widened.
