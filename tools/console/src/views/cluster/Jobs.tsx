@@ -68,21 +68,29 @@ function AllJobs() {
 
 function Conversions({ rows }: { rows: IndexConversion[] }) {
   if (rows.length === 0) return null;
+  // Generated names are long. Side by side, they would push the reason out of view.
+  const names = (row: IndexConversion) => (
+    <>
+      <div>{row.index}</div>
+      <div class="muted">{`on ${row.database}.${row.schema}.${row.table}`}</div>
+    </>
+  );
   return (
-    <Card title="Index conversions" note="From local to global" flush>
-      <div class="limited">
-        <Table
-          label="Index conversions"
-          rows={rows}
-          columns={[
-            { title: "Index", cell: (row) => row.index },
-            { title: "Table", cell: (row) => `${row.database}.${row.schema}.${row.table}` },
-            { title: "State", cell: (row) => row.state },
-            { title: "Decided", cell: (row) => dateTime(row.decided_at_ms) },
-            { title: "Reason", kind: "prose", cell: (row) => row.reason },
-          ]}
-        />
-      </div>
-    </Card>
+    <div class="all-columns">
+      <Card title="Index conversions" note="from local to global" flush>
+        <div class="limited">
+          <Table
+            label="Index conversions"
+            rows={rows}
+            columns={[
+              { title: "Index", cell: names },
+              { title: "State", cell: (row) => row.state },
+              { title: "Decided", cell: (row) => dateTime(row.decided_at_ms) },
+              { title: "Reason", kind: "prose", cell: (row) => row.reason },
+            ]}
+          />
+        </div>
+      </Card>
+    </div>
   );
 }

@@ -31,6 +31,12 @@ export async function loadLayout(table: ReplicatedTable, signal: AbortSignal): P
   };
 }
 
+/** Whether partitions are ranges of keys. An `auto` table without a usable key is hashed, as its bounds show. */
+export function hasRanges(partitioning: string | null | undefined, { partitions }: TableLayout): boolean {
+  if (partitioning !== "auto") return partitioning === "range";
+  return !/^[0-9a-f]{20}$/.test(partitions[0]?.upper ?? "");
+}
+
 /** The colour step of a partition's load: 0 if it is idle, otherwise 1 to 5. Even load stays in the cool colours. */
 export function heat(ops: number, mean: number): number {
   return ops > 0 ? 1 + [0.5, 1.5, 2, 3].filter((factor) => ops > mean * factor).length : 0;
