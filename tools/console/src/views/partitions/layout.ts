@@ -32,7 +32,7 @@ export async function loadLayout(table: ReplicatedTable, signal: AbortSignal): P
 }
 
 /** Whether partitions are ranges of keys. An `auto` table without a usable key is hashed, as its bounds show. */
-export function hasRanges(partitioning: string | null | undefined, { partitions }: TableLayout): boolean {
+export function hasRanges(partitioning: unknown, { partitions }: TableLayout): boolean {
   if (partitioning !== "auto") return partitioning === "range";
   return !/^[0-9a-f]{20}$/.test(partitions[0]?.upper ?? "");
 }
