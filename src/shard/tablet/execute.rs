@@ -57,13 +57,6 @@ impl Tablet {
         let done = |reply| Started::Done(Ok(reply));
         let checked = |writer: Writer, tables: &_| transactions.check_plan(tables).map(|()| writer.using(tables));
         Ok(match request {
-            TabletRequest::Get(_) | TabletRequest::GetVouched(_) | TabletRequest::GetVersion(_) => {
-                self.start_get(request)?
-            }
-            TabletRequest::GetMany(ref call) => match self.try_read_many(&call.view, &call.keys) {
-                Some(values) => done(TabletReply::GetMany(values)),
-                None => Started::Waiting(request),
-            },
             TabletRequest::BufferWrites(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
@@ -123,11 +116,11 @@ impl Tablet {
                 transactions.install_catalog(call.catalog);
                 done(TabletReply::InstallLeaderCatalog(()))
             }
-            other => Started::Waiting(other),
+            _ => self.start_get(request)?,
         })
     }
 
-    /// Answers a point read at once where it needs no disk, lock wait or read barrier.
+    /// Answers a read by keys at once where it needs no disk, lock wait or read barrier. Any other call waits.
     #[inline]
     fn start_get(&self, request: TabletRequest) -> Result<Started, Failure> {
         let transactions = &self.transactions;
@@ -155,6 +148,10 @@ impl Tablet {
                     _ => Started::Waiting(request),
                 }
             }
+            TabletRequest::GetMany(ref call) => match self.try_read_many(&call.view, &call.keys) {
+                Some(values) => done(TabletReply::GetMany(values)),
+                None => Started::Waiting(request),
+            },
             TabletRequest::GetVersion(ref call) if self.may_read_at_once(&call.view, &call.key) => {
                 match transactions.look_version(&call.view, &call.key)? {
                     Some(version) => done(TabletReply::GetVersion(version.map(copy))),

@@ -191,9 +191,11 @@ fn skewed_values_and_forced_custom_plans_get_their_own_plans() {
         for (mode, is_shared, pattern) in [
             ("auto", true, "SELECT sum(at) FROM e WHERE team = #"),
             ("force_custom_plan", false, "SELECT sum(at) FROM e WHERE team = #"),
-            ("auto", false, "SELECT max(at) FROM e WHERE team = #"),
+            ("auto", false, "SELECT max(at ORDER BY k) FROM e WHERE team = #"),
             ("auto", false, "SELECT * FROM e WHERE team = # ORDER BY at LIMIT 1 FOR UPDATE"),
-            ("auto", false, "SELECT DISTINCT at FROM e WHERE team = # ORDER BY at LIMIT 1"),
+            // Their row programs notice a value with many rows, which then gets its own plan.
+            ("auto", true, "SELECT max(at) FROM e WHERE team = #"),
+            ("auto", true, "SELECT DISTINCT at FROM e WHERE team = # ORDER BY at LIMIT 1"),
         ] {
             ask(&mut client, &format!("SET plan_cache_mode = {mode}")).await.unwrap();
             for team in (0..6).rev() {
