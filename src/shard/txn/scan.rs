@@ -53,6 +53,8 @@ enum At {
 struct Overlay {
     /// The transaction's `spills` when the cursor was made: when it has changed, writes have moved into the tree.
     spills: u64,
+    /// A cursor from before a spill has passed a newer version.
+    has_passed_newer: bool,
     /// The next own write, not given out yet; `None` value: deleted.
     next: Option<(Vec<u8>, Option<Vec<u8>>)>,
     /// The own write given out last, whose key and value the scan stands on.
@@ -115,6 +117,7 @@ impl Transactions {
         };
         let overlay = self.has_own_writes(&view).map(|spills| Overlay {
             spills,
+            has_passed_newer: false,
             next: None,
             current: Default::default(),
             passed: None,
@@ -213,7 +216,7 @@ impl Scan {
 
     /// See [`Cursor::has_passed_newer`].
     pub(crate) fn has_passed_newer(&self) -> bool {
-        self.cursor.has_passed_newer()
+        self.cursor.has_passed_newer() || self.overlay.as_ref().is_some_and(|overlay| overlay.has_passed_newer)
     }
 
     /// See [`Cursor::is_at_segment`]. Never where the transaction has written.
@@ -328,6 +331,7 @@ impl Scan {
         };
         let Some(spills) = spills.filter(|spills| *spills != overlay.spills) else { return };
         overlay.spills = spills;
+        overlay.has_passed_newer |= self.cursor.has_passed_newer();
         let (low, high) = rest(&self.range, overlay.passed.as_deref(), self.direction == Direction::Backward);
         let range = (low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec));
         self.cursor = self.transactions.0.lsm.cursor(self.transactions.tree_view(&self.view), range, self.direction);

@@ -251,7 +251,7 @@ impl<'a> Compiler<'a> {
         let above = Above { targets: Some(&gather.targets), reads_few: gather.reads_few, ..above };
         let mut chain = self.aggregate(input, (groups, aggregates), above)?;
         if repeatable_scan(input).is_some() && chain.source.reread.is_some() {
-            // As with operators, a snapshot may move past changes that leave the aggregates the same.
+            // As with operators, the recorded read must show that its rows were aggregated.
             chain.source.reread = Some(gather.input.clone());
         }
         Some(chain)
