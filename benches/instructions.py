@@ -156,6 +156,7 @@ def parse() -> argparse.Namespace:
     add("--operations", type=int, default=400, help="fewer find the cache colder than the recorded ones did")
     add("--top", type=int, default=0, help="list this many functions")
     add("--call-graphs", type=Path, metavar="FOLDER", help="write each operation's callers and callees there")
+    add("--json", type=Path, metavar="FILE", help="add the instructions to this file, for plot_costs.py")
     add("--compare", nargs="*", choices=KINDS, default=KINDS, help="other profiles match only in allocations")
     add("--record", action="store_true", help=f"write the counts to {RECORDED.name} instead of comparing them")
     options = parser.parse_args()
@@ -182,10 +183,21 @@ def count_on(cores: int, options: argparse.Namespace) -> Counts:
     return counted
 
 
+def save(file: Path, tables: str, by_cores: dict[int, Counts]) -> None:
+    """The file has the instructions by operation, kind of tables and number of cores. Those of other runs stay in it."""
+    saved = json.loads(file.read_text()) if file.exists() else {}
+    for cores, counted in by_cores.items():
+        for name, counts in counted.items():
+            saved.setdefault(name, {}).setdefault(tables, {})[str(cores)] = counts["instructions"]
+    file.write_text(json.dumps(saved, indent=1) + "\n")
+
+
 def main() -> None:
     options = parse()
     recorded: Counts = json.loads(RECORDED.read_text())
     by_cores = {cores: count_on(cores, options) for cores in options.cores}
+    if options.json:
+        save(options.json, options.tables, by_cores)
     has_budgets = options.tables == "spread" and "instructions" in options.compare
     if has_budgets and (exceeded := list(over_budget(by_cores.get(BUDGET_CORES, {})))):
         sys.exit("\n".join([*exceeded, "Find the cause with --call-graphs."]))
