@@ -1,7 +1,8 @@
 //! Runs the sqllogictest files in `tests/sql` on one node and on a cluster, each file in a database of its own.
 //!
 //! The expected values are PostgreSQL 15's, except in records marked `skipif postgres`, or where a file names another
-//! release. A first line `# database: OPTIONS` gives the options of CREATE DATABASE. `skipif scalable` marks a record that needs hash tables.
+//! release. A first line `# database: OPTIONS` gives the options of CREATE DATABASE. `skipif scalable` marks a record that needs hash tables,
+//! or rows that do not move.
 
 use crate::{
     cluster::{NODES, Plan},

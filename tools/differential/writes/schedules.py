@@ -32,7 +32,8 @@ def check_aborts(events: list[Event], level: str) -> None:
             raise Difference('deadlock without a waiter', str(event))
         if event.outcome.sqlstate == CONFLICT and level == READ_COMMITTED:
             raise Difference('40001 under read committed', str(event))
-        if event.outcome.sqlstate == CONFLICT and not commits(events, event.transaction[0].began, event.ended):
+        has_moved = event.outcome.message.startswith('rows have moved')
+        if event.outcome.sqlstate == CONFLICT and not has_moved and not commits(events, event.transaction[0].began, event.ended):
             raise Difference('40001 without a concurrent commit', str(event))
 
 
