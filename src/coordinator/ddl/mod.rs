@@ -15,6 +15,7 @@ pub(crate) mod concurrent;
 mod conflicts;
 pub(crate) mod constraint;
 pub(crate) mod duplicates;
+mod early_sample;
 mod edit;
 pub(crate) mod fill;
 pub(crate) mod from_query;
@@ -67,7 +68,7 @@ async fn attempt(
     values: &[Value],
     nesting: Nesting,
 ) -> Result<String> {
-    let statement = lock_for(execution, plan, nesting).await?;
+    let (statement, sampled) = boxed(sample_and_lock(execution, plan, nesting)).await?;
     let define = as_define(&statement)?;
     let (mut before, mut tag) = (execution.connection.catalog(), tag_of(define).to_owned());
     check_not_built_in(define, &execution.connection.catalog())?;
@@ -98,7 +99,7 @@ async fn attempt(
         Define::AlterIndex { table, name, set, reset } => {
             boxed(index_placement::alter_index(execution, *table, name, (set, reset))).await?
         }
-        Define::CreateIndex(create) => create_index(execution, create).await?,
+        Define::CreateIndex(create) => create_index(execution, create, sampled).await?,
         Define::AlterTable { table, actions } => alter_table(execution, *table, actions).await?,
         Define::AlterMissingTable { name } => {
             let message = format!("relation \"{name}\" does not exist, skipping");
@@ -126,9 +127,31 @@ async fn attempt(
     Ok(tag)
 }
 
+/// Runs [`lock_for`], and once more after a concurrent build has sampled its bounds.
+async fn sample_and_lock(
+    execution: &mut Execution<'_>,
+    plan: &CachedPlan,
+    nesting: Nesting,
+) -> Result<(Arc<Statement>, Option<early_sample::Sampled>)> {
+    let statement = lock_for(execution, plan, nesting, true).await?;
+    if let Body::Define(Define::CreateIndex(create)) = &statement.body
+        && create.concurrently
+        && !execution.connection.open_transaction().kv.has_locked_table(create.table)
+    {
+        let sampled = boxed(early_sample::take(execution, create)).await?;
+        return Ok((lock_for(execution, plan, nesting, false).await?, sampled));
+    }
+    Ok((statement, None))
+}
+
 /// Waits until no other transaction writes to the tables that a statement changes, and pins the catalog; gives the statement
 /// as bound to that version.
-async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan, nesting: Nesting) -> Result<Arc<Statement>> {
+async fn lock_for(
+    execution: &mut Execution<'_>,
+    plan: &CachedPlan,
+    nesting: Nesting,
+    may_sample: bool,
+) -> Result<Arc<Statement>> {
     let mut locked = None;
     loop {
         let catalog = execution.connection.catalog();
@@ -156,7 +179,7 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan, nesting: Nes
         }
         nesting.set_pinned(execution.connection, false);
         for &table in &tables {
-            lock::lock_for_statement(execution, define, table).await?;
+            lock::lock_for_statement(execution, define, table, may_sample).await?;
         }
         let only_temporary = match define {
             Define::CreateTable(create) => catalog.is_temporary(create.schema),
