@@ -20,17 +20,19 @@ use super::{
         change_parameters, change_table, current_table, free_name, has_other_writers, is_name_taken, next_oid,
         replace_table,
     },
-    fill::{RowMaker, all_rows, with_only_index},
     index::{declare_index, next_number, place_of, repoint_foreign_keys, stored_method},
-    index_placement::{Alteration, KeyspaceChange, wants_keyspace},
+    index_placement::{Alteration, KeyspaceChange},
     lock::{lock_in, lock_yielding},
     paused_lock::lock_paused,
-    require_application_sql, sample,
+    require_application_sql,
 };
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
+    base::{features::Feature, ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
     catalog::{Index, IndexMethod, IndexPlacement, IndexState, Table, TableKind},
-    coordinator::{execution::Execution, jobs::pause::Pause},
+    coordinator::{
+        execution::Execution,
+        jobs::{home, pause::Pause},
+    },
     error::{Error, Result},
     sql::bind::outdated_indexes::REBUILDER,
 };
@@ -100,30 +102,9 @@ pub async fn lock(execution: &mut Execution<'_>, id: TableId, step: Step) -> Res
     }
 }
 
-/// Whether CREATE INDEX CONCURRENTLY scans the table for the bounds of a new keyspace. It keeps writers out only after that.
-pub fn samples_first(execution: &Execution<'_>, id: TableId, index: &Index) -> bool {
-    current_table(execution, id).is_ok_and(|table| {
-        is_possible(execution, &table, index) && matches!(wants_keyspace(execution, &table, index, false), Ok(true))
-    })
-}
-
-/// Whether the transaction keeps the writers of a table out.
-pub fn is_locked(execution: &Execution<'_>, id: TableId) -> bool {
-    execution.connection.kv().is_some_and(|open| open.has_locked_table(id))
-}
-
-/// The statement holds the locks, or only SHARE UPDATE EXCLUSIVE if it [`samples_first`].
-pub async fn create(execution: &mut Execution<'_>, id: TableId, index: Index) -> Result<()> {
-    build(execution, id, index, None).await
-}
-
-/// Cuts the keyspace of an index that the transaction has just declared, and then keeps writers out.
-async fn sample_and_lock(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
-    let table = current_table(execution, id)?;
-    let into = with_only_index(&table, table.indexes[place_of(&table, oid)?].id);
-    let maker = RowMaker::new(execution, &table, &into, Vec::new()).await?;
-    sample::cut(execution, (&all_rows(&table), &into), &maker).await?;
-    lock(execution, id, Step::Declare).await
+/// The statement holds the locks. The bounds are for an index with its own keyspace.
+pub async fn create(execution: &mut Execution<'_>, id: TableId, index: Index, bounds: Vec<Vec<u8>>) -> Result<()> {
+    build(execution, id, index, bounds, None).await
 }
 
 /// Whether the cluster itself runs the statement (`index_rebuilds`).
@@ -175,7 +156,8 @@ pub async fn rebuild(execution: &mut Execution<'_>, id: TableId, oid: u32, alter
         copy_of: is_automatic.then_some(oid),
         ..alteration.applied(execution, &table, old)?
     };
-    build(execution, id, copy, Some((Original { oid, placement: old.declared_placement(), alteration }, pause))).await
+    let original = Original { oid, placement: old.declared_placement(), alteration };
+    build(execution, id, copy, Vec::new(), Some((original, pause))).await
 }
 
 /// Gives a GIN index that was recorded without entries its entries, or carries on with that. If it is interrupted, the index stays
@@ -205,14 +187,17 @@ async fn build(
     execution: &mut Execution<'_>,
     id: TableId,
     index: Index,
+    bounds: Vec<Vec<u8>>,
     rebuilt: Option<(Original<'_>, Option<Pause>)>,
 ) -> Result<()> {
     let (before, name) = (execution.connection.catalog(), index.name.clone());
     let oid = declare_index(execution, id, Index { state: IndexState::Building, ..index })?;
     require_application_sql(execution, &before)?;
     super::temporary::check_no_permanent_users(execution)?;
-    if !is_locked(execution, id) {
-        boxed(sample_and_lock(execution, id, oid)).await?;
+    let table = current_table(execution, id)?;
+    if let Some(keyspace) = table.indexes[place_of(&table, oid)?].keyspace {
+        let topology = execution.connection.core.shard.control().topology();
+        home::cut(execution.connection.catalog_mut()?, &topology, keyspace, bounds)?;
     }
     execution.connection.commit().await?;
     // This ends the pause.

@@ -3,6 +3,7 @@
 use super::{
     alter::Rows,
     concurrent,
+    early_sample::Sampled,
     edit::{
         change_table, current_table, free_index_name, is_name_taken, next_oid, relation_exists, replace_table, skipping,
     },
@@ -32,7 +33,7 @@ use crate::{
 /// Indexes that one table may have.
 const TABLE_INDEXES_MAX: usize = 256;
 
-pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex) -> Result<()> {
+pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex, sampled: Option<Sampled>) -> Result<()> {
     if create.concurrently {
         concurrent::check_alone(execution, "CREATE INDEX CONCURRENTLY")?;
     }
@@ -56,11 +57,8 @@ pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex) -
         execution.connection.notice(notice);
     }
     if create.concurrently && concurrent::is_possible(execution, &table, &index) {
-        return boxed(concurrent::create(execution, table.id, index)).await;
-    }
-    // The table may have changed while the statement waited for its first lock.
-    if create.concurrently && !concurrent::is_locked(execution, table.id) {
-        boxed(concurrent::lock(execution, table.id, concurrent::Step::Declare)).await?;
+        let bounds = sampled.map(|it| it.bounds_for(&table, &create.index)).unwrap_or_default();
+        return boxed(concurrent::create(execution, table.id, index, bounds)).await;
     }
     add_index(execution, table.id, index, Rows::Some).await.map(drop)
 }

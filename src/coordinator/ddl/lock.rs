@@ -1,6 +1,6 @@
 //! Which tables a DDL statement locks, and in which modes.
 
-use super::concurrent::samples_first;
+use super::early_sample;
 use crate::{
     base::{
         boxed::boxed,
@@ -19,10 +19,15 @@ use crate::{
     },
 };
 
-/// Locks one of the [`tables_changed`] by a statement.
-pub async fn lock_for_statement(execution: &mut Execution<'_>, define: &Define, table: TableId) -> Result<()> {
+/// Locks one of the [`tables_changed`] by a statement. If it `may_sample`, a concurrent build need not keep writers out yet.
+pub async fn lock_for_statement(
+    execution: &mut Execution<'_>,
+    define: &Define,
+    table: TableId,
+    may_sample: bool,
+) -> Result<()> {
     let mode = match define {
-        Define::CreateIndex(create) if create.concurrently && samples_first(execution, table, &create.index) => {
+        Define::CreateIndex(create) if may_sample && early_sample::is_needed(execution, create) => {
             LockMode::ShareUpdateExclusive
         }
         Define::CreateIndex(create) if create.concurrently => return lock_yielding(execution, table, true).await,

@@ -67,6 +67,11 @@ fn a_concurrent_build_samples_its_bounds_and_still_waits_for_earlier_writers() {
             scenario.env.sleep(Duration::from_secs(3)).await;
             answer(scenario, "INSERT INTO t VALUES (701)").await;
             assert_eq!(widths(scenario), [0; 0]);
+            // The waiting build holds up no job of another table.
+            answer(scenario, "CREATE TABLE other (k int PRIMARY KEY)").await;
+            let mut third = session(&scenario.machines.all[0]);
+            ask(&mut third, "SET statement_timeout = '60s'").await.unwrap();
+            ask(&mut third, "ALTER TABLE other SET (replication = 'leader')").await.unwrap();
             ask(&mut writer, "COMMIT").await.unwrap();
         };
         zip(answer(scenario, "CREATE INDEX CONCURRENTLY ON t ((k + 1)) WITH (placement = 'global')"), writing).await;
