@@ -62,7 +62,7 @@ pub fn key_value(value: &Expr, column: DataType, equality: bool) -> Option<Expr>
     }
 }
 
-/// The same for the bound of a scan, which takes an integer parameter of any width as it is: whoever makes the key checks that it fits.
+/// The same for the bound of a scan, which takes an integer parameter of any width as it is: the key encoder checks that it fits.
 /// Many drivers send all integers as `bigint`.
 pub fn bound_value(value: &Expr, column: DataType, equality: bool) -> Option<Expr> {
     match value {
