@@ -272,6 +272,8 @@ fn bad_requests_are_refused_and_change_nothing() {
         CREATE TABLE h (a int, b text, PRIMARY KEY (a, b))";
     node.connect().batch_execute(tables).unwrap();
     let before = get(&node, "/cluster/partitions?table=r");
+    assert_eq!(before["partitioner"], "range");
+    assert_eq!(get(&node, "/cluster/partitions?table=h")["partitioner"], "hash");
     for (call, body, status, code) in [
         ("POST actions/split_partition?table=r&pid=1&split_key=10", "", 400, "22023"),
         ("POST actions/split_partition?table=r&pid=1&split_key=20", "", 400, "22023"),

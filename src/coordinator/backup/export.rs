@@ -24,6 +24,7 @@ use crate::{
     },
     catalog::{self, Catalog, Keyspace, Sequence, SequenceValue, Table, past::PastCatalog},
     coordinator::execution::sequences::{value_at, value_for_backup},
+    coordinator::state::cold_sort,
     error::{Error, Result},
     kv::{
         Kv, history,
@@ -368,7 +369,7 @@ async fn prepare_for_restore(shard: &Shard, catalog: &mut Catalog, past: Option<
 /// Multi-leader tables come first, which keeps them close to the snapshot. Their replicas build indexes from the rows.
 fn parts_of(catalog: &Catalog) -> Vec<Part> {
     let mut tables: Vec<&Arc<Table>> = catalog.tables_to_back_up().collect();
-    tables.sort_by_key(|table| !table.is_multi());
+    cold_sort::by_key(&mut tables, |table| !table.is_multi());
     let mut parts = Vec::new();
     for table in tables {
         let schema = catalog.schema(table.schema);

@@ -26,11 +26,14 @@ const ROUNDS_MAX: usize = 100;
 /// The types and the values of a statement's parameters.
 pub(super) type Parameters<'p> = (&'p [DataType], &'p [Value]);
 
+/// An edit. It is a trait object, so that the long future that runs it is compiled only once.
+type Work<'w> = &'w dyn Fn(&mut Editor<'_>) -> Result<()>;
+
 /// Applies `work` to the transaction's catalog. Until its tables are locked its runs are only trials, so a statement that is
 /// refused waits for nothing.
-pub async fn edit_catalog<T>(execution: &mut Execution<'_>, work: impl Fn(&mut Editor<'_>) -> Result<T>) -> Result<T> {
+pub async fn edit_catalog(execution: &mut Execution<'_>, work: impl Fn(&mut Editor<'_>) -> Result<()>) -> Result<()> {
     // Boxed: a statement that is nested in the edit may be one itself.
-    boxed(edit_and_fill(execution, work, (&[], &[]), Nesting::Inner)).await.map(|(value, _)| value)
+    boxed(edit_and_fill(execution, &work, (&[], &[]), Nesting::Inner)).await.map(drop)
 }
 
 /// Runs a statement, and gives its command tag.
@@ -44,21 +47,21 @@ pub(super) async fn run_edit(
         edit.parameters = parameters.0.iter().copied().map(Some).collect();
         statement.apply(edit)
     };
-    let ((), rows) = boxed(edit_and_fill(execution, work, parameters, nesting)).await?;
+    let rows = boxed(edit_and_fill(execution, &work, parameters, nesting)).await?;
     Ok(rows.map_or_else(|| statement.tag().to_owned(), |rows| format!("SELECT {rows}")))
 }
 
-/// Also gives the number of rows that a new table was filled with.
-async fn edit_and_fill<T>(
+/// Gives the number of rows that a new table was filled with.
+async fn edit_and_fill(
     execution: &mut Execution<'_>,
-    work: impl Fn(&mut Editor<'_>) -> Result<T>,
+    work: Work<'_>,
     parameters: Parameters<'_>,
     nesting: Nesting,
-) -> Result<(T, Option<u64>)> {
+) -> Result<Option<u64>> {
     let mut locked: Option<BTreeSet<TableId>> = None;
     for _ in 0..ROUNDS_MAX {
         let before = execution.connection.catalog();
-        let (outcome, after, effects) = attempt(execution, &before, &work).await;
+        let (outcome, after, effects) = attempt(execution, &before, work).await;
         let mut tables = after.tables_changed_since(&before);
         tables.extend(&effects.locks);
         tables.retain(|id| before.table(*id).is_some_and(|table| !table.is_companion()));
@@ -69,7 +72,7 @@ async fn edit_and_fill<T>(
                 continue;
             }
         }
-        let value = outcome?;
+        outcome?;
         if after.roles().settings().any(|setting| needs_upgraded_nodes(&setting.name)) {
             execution.connection.core.shard.router().require_feature(Feature::IntegrityChecks)?;
         }
@@ -92,7 +95,7 @@ async fn edit_and_fill<T>(
         }
         // Its CREATE TABLE makes the change.
         if effects.fill.as_ref().is_some_and(|fill| fill.is_temporary(&before)) {
-            return finish(execution, effects, parameters).await.map(|rows| (value, rows));
+            return finish(execution, effects, parameters).await;
         }
         if execution.connection.catalog_change().is_none() && needs_no_lock(&before, &after, &effects)? {
             // What it has skipped may be in a catalog that this node has not received yet.
@@ -115,7 +118,7 @@ async fn edit_and_fill<T>(
         }
         install(execution, &before, after, &tables).await?;
         super::access::check_type_usage(execution, &before)?;
-        return finish(execution, effects, parameters).await.map(|rows| (value, rows));
+        return finish(execution, effects, parameters).await;
     }
     Err(catalog_keeps_changing())
 }
@@ -147,11 +150,11 @@ fn needs_no_lock(before: &Catalog, after: &Catalog, effects: &Effects) -> Result
     Ok(after.has_only_temporary_changes(before)?.unwrap_or(may_skip || effects.creates_temporary))
 }
 
-async fn attempt<T>(
+async fn attempt(
     execution: &mut Execution<'_>,
     catalog: &Arc<Catalog>,
-    work: &impl Fn(&mut Editor<'_>) -> Result<T>,
-) -> (Result<T>, Catalog, Effects) {
+    work: Work<'_>,
+) -> (Result<()>, Catalog, Effects) {
     let context = execution.context(Vec::new());
     let connection = &*execution.connection;
     let style = connection.style();

@@ -31,7 +31,10 @@ use crate::{
     catalog::{Index, IndexMethod, IndexPlacement, IndexState, Table, TableKind},
     coordinator::{
         execution::Execution,
-        jobs::{home, pause::Pause},
+        jobs::{
+            home,
+            pause::{Pause, Purpose},
+        },
     },
     error::{Error, Result},
     sql::bind::outdated_indexes::REBUILDER,
@@ -122,16 +125,18 @@ struct Original<'a> {
     alteration: Alteration<'a>,
 }
 
-/// A client's REINDEX takes no pause: it would wait for transactions that have not used the table, maybe for the client's own.
+/// Locks the table, within a pause if the rebuild needs one.
 async fn lock_for(
     execution: &mut Execution<'_>,
     id: TableId,
     step: Step,
     alteration: Alteration<'_>,
 ) -> Result<Option<Pause>> {
-    match alteration.keyspace != KeyspaceChange::Keep
-        || is_automatic(execution) && current_table(execution, id)?.is_auto
-    {
+    let purpose = match alteration.keyspace {
+        KeyspaceChange::Keep => Purpose::Rebuild { is_automatic: is_automatic(execution) },
+        KeyspaceChange::Remove | KeyspaceChange::Create(_) => Purpose::Placement,
+    };
+    match Pause::is_needed(&execution.connection.core, id, purpose) {
         true => lock_paused(execution, id, step).await.map(Some),
         false => lock(execution, id, step).await.map(|()| None),
     }
@@ -209,8 +214,9 @@ async fn build(
         },
         Err(error) => error,
     };
+    let invalid = Outcome::Invalid(replaces.map(|original| original.alteration).unwrap_or_default());
     // If this fails too, as after a cancel request, writes go on maintaining an index that no query reads.
-    if execution.connection.cancel.check().is_ok() && conclude(execution, id, oid, Outcome::Invalid).await.is_err() {
+    if execution.connection.cancel.check().is_ok() && conclude(execution, id, oid, invalid).await.is_err() {
         execution.connection.roll_back().await;
     }
     // The session must not run the statement again: its index exists now.
@@ -226,10 +232,9 @@ async fn build(
 #[derive(Clone, Copy)]
 enum Outcome<'a> {
     /// With the index whose entries it has rebuilt.
-    Valid {
-        replaces: Option<Original<'a>>,
-    },
-    Invalid,
+    Valid { replaces: Option<Original<'a>> },
+    /// With what the build was to change.
+    Invalid(Alteration<'a>),
     /// The state after [`IndexState::Filling`].
     Filled(IndexState),
 }
@@ -252,6 +257,7 @@ async fn conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome:
 async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome<'_>) -> Result<()> {
     let (step, alteration) = match outcome {
         Outcome::Valid { replaces: Some(original) } => (Step::Swap, original.alteration),
+        Outcome::Invalid(alteration) => (Step::Declare, alteration),
         _ => (Step::Declare, Alteration::default()),
     };
     let _pause = lock_for(execution, id, step, alteration).await?;
@@ -259,8 +265,8 @@ async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, o
     let (place, completed) = (place_of(&table, oid)?, Some(next_oid(execution, &table)?));
     match outcome {
         // REINDEX has completed it meanwhile.
-        Outcome::Invalid if table.indexes[place].state.is_built() => {}
-        Outcome::Invalid => {
+        Outcome::Invalid(_) if table.indexes[place].state.is_built() => {}
+        Outcome::Invalid(_) => {
             drop(change_table(execution, id, |table| table.indexes[place].state = IndexState::Invalid)?)
         }
         Outcome::Filled(_) if table.indexes[place].state != IndexState::Filling => {}

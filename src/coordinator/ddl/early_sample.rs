@@ -4,6 +4,7 @@
 
 use super::{
     concurrent::{check_alone, is_possible},
+    duplicates::explain,
     edit::{current_table, free_index_name, is_name_taken},
     fill::{RowMaker, all_rows, with_only_index},
     index::{declare_index, place_of},
@@ -57,7 +58,9 @@ pub async fn take(execution: &mut Execution<'_>, create: &CreateIndex) -> Result
     let index = &trial.indexes[place_of(&trial, oid)?];
     let into = with_only_index(&trial, index.id);
     let maker = RowMaker::new(execution, &trial, &into, Vec::new()).await?;
-    sample::cut(execution, (&all_rows(&trial), &into), &maker).await?;
+    if let Err(error) = sample::cut(execution, (&all_rows(&trial), &into), &maker).await {
+        return Err(explain(execution, &trial, index.id, error).await);
+    }
     let catalog = execution.connection.catalog();
     let bounds = index.keyspace.and_then(|id| catalog.keyspace(id)).map(|cut| home::bounds_of(cut)).unwrap_or_default();
     execution.connection.roll_back().await;

@@ -4,6 +4,7 @@
 
 use super::{
     concurrent::{self, Step},
+    duplicates::explain,
     edit::{annotate_table, change_parameters, current_table, skipping},
     fill::{RowMaker, all_rows},
     index::{place_of, rebuild_changed},
@@ -86,7 +87,9 @@ async fn sample_bounds(execution: &mut Execution<'_>, table: &Arc<Table>, index:
     let trial = new_keyspace(execution, table, &[])?;
     let into = Table { indexes: vec![Index { keyspace: Some(trial), ..index.clone() }], ..Table::clone(table) };
     let maker = RowMaker::new(execution, table, &into, Vec::new()).await?;
-    sample::cut(execution, (&all_rows(table), &into), &maker).await?;
+    if let Err(error) = sample::cut(execution, (&all_rows(table), &into), &maker).await {
+        return Err(explain(execution, table, index.id, error).await);
+    }
     Ok(execution.connection.catalog().keyspace(trial).map(|cut| home::bounds_of(cut)).unwrap_or_default())
 }
 

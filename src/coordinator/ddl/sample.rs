@@ -10,6 +10,7 @@ use crate::{
     coordinator::{
         execution::{Execution, write::layout},
         jobs::home,
+        state::cold_sort,
     },
     error::Result,
     sql::plan::Scan,
@@ -66,7 +67,7 @@ impl Samples {
     /// Ascending bounds between partitions of about equal bytes.
     fn bounds(&self, topology: &Topology, keyspace: KeyspaceId) -> Vec<Vec<u8>> {
         let mut own = Vec::from_iter(self.all.iter().filter(|sample| sample.keyspace == keyspace));
-        own.sort_by(|one, other| one.position.cmp(&other.position));
+        cold_sort::by(&mut own, |one, other| one.position.cmp(&other.position));
         let total: u64 = own.iter().map(|sample| sample.bytes).sum();
         let count = home::partitions_for(topology, total.saturating_mul(self.interval));
         let count = count.min(own.len() / SAMPLES_PER_PARTITION_MIN).min(PARTITIONS_MAX) as u64;

@@ -5,7 +5,7 @@ use crate::{
     catalog::{Catalog, Index, Table, key_text::name_path},
     coordinator::{
         Session,
-        jobs::pause::Pause,
+        jobs::pause::{Pause, Purpose},
         state::{
             access::identity::Principal,
             connection::{Connection, Startup},
@@ -38,7 +38,7 @@ pub async fn execute(core: &Rc<Core>, command: &str, table: &Table, index: &Inde
 
 /// Drops the hidden copy that a rebuild has left. The session is not READ COMMITTED, so the pause does not stop it.
 pub async fn drop_copy(core: &Rc<Core>, table: &Table, index: &Index) -> Result<()> {
-    let _pause = if table.is_auto { Some(Pause::of_table(core, table.id, None).await?) } else { None };
+    let _pause = Pause::if_needed(core, table.id, Purpose::Rebuild { is_automatic: true }).await?;
     // The wait may have been long, and a former leader must leave the copy to its successor.
     if !super::is_leader(&core.shard) {
         return Err(crate::txn::stale_snapshot());

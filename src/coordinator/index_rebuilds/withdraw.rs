@@ -9,7 +9,10 @@ use crate::{
         Index, IndexState, Table,
         index::{MIXED_RELEASES, Outdated, ZoneRules},
     },
-    coordinator::{jobs::CatalogTransaction, state::shared::Core},
+    coordinator::{
+        jobs::{CatalogTransaction, pause::Purpose},
+        state::shared::Core,
+    },
     error::Result,
     shard::Shard,
 };
@@ -30,8 +33,7 @@ pub fn is_needed(shard: &Shard, index: &Index, reason: Outdated) -> bool {
 
 /// Withdraws all such indexes of a table.
 pub async fn withdraw(core: &Rc<Core>, id: TableId) -> Result<()> {
-    // Until this commits, queries may miss rows. So it gives way to no reader.
-    let mut transaction = CatalogTransaction::begin_with_table(core, id, false).await?;
+    let mut transaction = CatalogTransaction::begin_with_table(core, id, Purpose::Withdrawal).await?;
     let catalog = transaction.catalog();
     let Some(old) = catalog.table(id) else { return Ok(()) };
     let mut table = Table::clone(old);

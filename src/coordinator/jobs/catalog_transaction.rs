@@ -1,9 +1,8 @@
 //! A transaction of a background job that changes the catalog, together with rows of any tablets. It needs no session.
 
-use super::pause::{Pause, WRITERS_WAIT_MAX};
+use super::pause::{Pause, Purpose, WRITERS_WAIT_MAX};
 use crate::{
     base::{
-        boxed::boxed,
         ids::{TableId, TabletId},
         lock_mode::LockMode,
         time::Timestamp,
@@ -65,15 +64,12 @@ impl CatalogTransaction {
     }
 
     /// The same with a table locked in ACCESS EXCLUSIVE mode. It fails with 55P03 rather than keep the table's writers waiting
-    /// for other schema changes. If it `pauses`, READ COMMITTED sessions do not use the table until its end (`pause.rs`).
-    pub async fn begin_with_table(core: &Rc<Core>, table: TableId, pauses: bool) -> Result<CatalogTransaction> {
+    /// for other schema changes. If its purpose needs a pause, READ COMMITTED sessions do not use the table until its end (`pause.rs`).
+    pub async fn begin_with_table(core: &Rc<Core>, table: TableId, purpose: Purpose) -> Result<CatalogTransaction> {
         let cancel = Rc::new(Cancel::default());
         let process = Process { core: core.clone(), id: core.register(core.shard.env().random_u64() as i32, &cancel) };
         let deadline = core.shard.env().now() + WRITERS_WAIT_MAX;
-        let pause = match pauses {
-            true => Some(cancel.race(boxed(Pause::of_table(core, table, None))).await?),
-            false => None,
-        };
+        let pause = cancel.race(Pause::if_needed(core, table, purpose)).await?;
         let overdue = async {
             match &pause {
                 Some(pause) => pause.overdue().await,

@@ -88,8 +88,8 @@ pub(super) struct Migration<'a> {
     pub source: TabletClient<'a>,
     pub target: TabletClient<'a>,
     pub meter: &'a Meter,
-    /// If not, it treats READ COMMITTED sessions like all others.
-    pub pauses: bool,
+    /// When an earlier attempt first gave way to sessions.
+    pub gave_way_at: Option<Duration>,
 }
 
 /// While it lives, the cleanup leaves the source's closed positions alone.
@@ -105,7 +105,7 @@ impl Migration<'_> {
     /// One attempt. If it gives way to sessions, it leaves its copy in `attempts`.
     pub async fn run(&self, attempts: &mut Attempts) -> Result<()> {
         let leader = self.transactions()?;
-        if attempts.since.is_some() {
+        if self.gave_way_at.is_some() {
             // Nothing is copied while the obstacle lasts.
             boxed(self.survey()).await?;
         }
@@ -137,10 +137,7 @@ impl Migration<'_> {
 
     /// The first step of a pause, if the move takes one.
     async fn survey(&self) -> Result<Option<Survey>> {
-        match self.pauses {
-            true => Survey::of_move(self.core, &self.transactions()?, &self.span).await.map(Some),
-            false => Ok(None),
-        }
+        Survey::of_move(self.core, &self.transactions()?, &self.span, self.gave_way_at).await
     }
 
     /// Has the target accept copies, after deleting what earlier attempts or an earlier ownership left at these positions.
@@ -250,8 +247,12 @@ impl Migration<'_> {
 
     /// Closes the positions, copies the last changes, and makes the target their owner.
     async fn switch(&self, token: MigrationToken, since: Timestamp) -> Result<()> {
-        let survey = boxed(self.survey()).await?;
+        let mut survey = boxed(self.survey()).await?;
         let mut transaction = CatalogTransaction::begin(self.core, CATALOG_LOCK_TIMEOUT).await?;
+        if survey.is_none() {
+            // The schema change that it has waited for may have put an `auto` table into the keyspace.
+            survey = boxed(self.survey()).await?;
+        }
         let pause = match survey {
             Some(survey) => Some(boxed(survey.pause()).await?),
             None => None,

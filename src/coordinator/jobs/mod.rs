@@ -215,8 +215,7 @@ async fn migrate(
         boxed(multi_migration::MultiMigration::new(core, span, [source, target], transactions, meter).run()).await?;
     } else {
         let [from, to] = [source, target].map(|tablet| TabletClient { core, tablet });
-        let pauses = attempts.pauses(&core.shard.catalog(), keyspace, core.shard.env().now());
-        Migration { core, span, source: from, target: to, meter, pauses }.run(attempts).await?;
+        Migration { core, span, source: from, target: to, meter, gave_way_at: attempts.since }.run(attempts).await?;
     }
     tracing::info!(%keyspace, %source, %target, "partitions have moved to another tablet");
     Ok(())

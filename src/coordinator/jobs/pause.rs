@@ -12,9 +12,10 @@ use crate::{
     base::{
         boxed::{Boxed, boxed},
         features::Feature,
-        ids::{NodeId, TableId, TransactionId},
+        ids::{KeyspaceId, NodeId, TableId, TransactionId},
         sqlstate::SqlState,
     },
+    catalog::index_keyspace::tables_in,
     cluster::proto::Proto,
     coordinator::state::{
         pauses::BYSTANDER_AGE,
@@ -46,6 +47,26 @@ const POLL_MIN: Duration = Duration::from_millis(2);
 const RENEWAL: Duration = Duration::from_millis(250);
 /// Sessions that have waited so long go on, even if the job is still waiting for a tablet.
 const WAIT_MAX: Duration = Duration::from_secs(20);
+/// How long a move or a change of replication gives way, unless it concerns an `auto` table. Without a limit, one idle session would
+/// keep all tables that share its partitions from following the nodes and cores.
+const GIVING_WAY_MAX: Duration = Duration::from_secs(60);
+
+/// Why a job locks a table.
+#[derive(Clone, Copy)]
+pub enum Purpose {
+    /// It changes the partitioning, or the placement of an index.
+    Placement,
+    /// It changes only the replication, and first gave way at this time.
+    Replication { gave_way_at: Option<Duration> },
+    /// It builds an index online, or drops a copy of one.
+    Rebuild { is_automatic: bool },
+    /// It takes an outdated index out of use.
+    Withdrawal,
+}
+
+fn still_gives_way(core: &Core, gave_way_at: Option<Duration>) -> bool {
+    gave_way_at.is_none_or(|since| core.shard.env().now() < since + GIVING_WAY_MAX)
+}
 
 /// The error of a job that tries again later.
 fn gives_way(cause: impl Into<String>) -> Error {
@@ -107,11 +128,19 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Before some positions leave a tablet.
-    pub async fn of_move(core: &Rc<Core>, source: &Transactions, span: &Span) -> Result<Survey> {
+    /// Before some positions leave a tablet. `None` if the move, which first gave way at that time, takes no pause any more.
+    pub async fn of_move(
+        core: &Rc<Core>,
+        source: &Transactions,
+        span: &Span,
+        gave_way_at: Option<Duration>,
+    ) -> Result<Option<Survey>> {
+        if !Pause::is_needed_for_move(core, span.keyspace, gave_way_at) {
+            return Ok(None);
+        }
         let writers = source.writers_in(span).into_iter().map(|id| id.0).collect();
-        Survey::take(core, PauseRequest { keyspace: span.keyspace.0, writers, ..Default::default() }, BYSTANDER_AGE)
-            .await
+        let request = PauseRequest { keyspace: span.keyspace.0, writers, ..Default::default() };
+        Survey::take(core, request, BYSTANDER_AGE).await.map(Some)
     }
 
     async fn take(core: &Rc<Core>, request: PauseRequest, hold_max: Duration) -> Result<Survey> {
@@ -185,6 +214,34 @@ pub struct Pause {
 }
 
 impl Pause {
+    /// Whether a job pauses the sessions before it locks a table.
+    pub fn is_needed(core: &Core, table: TableId, purpose: Purpose) -> bool {
+        let is_auto = core.shard.catalog().table(table).is_some_and(|table| table.is_auto);
+        match purpose {
+            Purpose::Placement => true,
+            Purpose::Replication { gave_way_at } => is_auto || still_gives_way(core, gave_way_at),
+            // A client's REINDEX would wait for transactions that have not used the table, maybe for the client's own.
+            Purpose::Rebuild { is_automatic } => is_auto && is_automatic,
+            // Until it commits, queries may miss rows.
+            Purpose::Withdrawal => false,
+        }
+    }
+
+    fn is_needed_for_move(core: &Core, keyspace: KeyspaceId, gave_way_at: Option<Duration>) -> bool {
+        let catalog = core.shard.catalog();
+        still_gives_way(core, gave_way_at)
+            || catalog.keyspace(keyspace).is_some_and(|it| it.is_auto())
+            || tables_in(&catalog, keyspace).any(|table| table.is_auto)
+    }
+
+    /// Runs [`Pause::of_table`] for a job without a session, if it needs a pause.
+    pub async fn if_needed(core: &Rc<Core>, table: TableId, purpose: Purpose) -> Result<Option<Pause>> {
+        match Pause::is_needed(core, table, purpose) {
+            true => boxed(Pause::of_table(core, table, None)).await.map(Some),
+            false => Ok(None),
+        }
+    }
+
     /// Before a conversion locks a table. The caller must hold no lock: a holder might wait for it, unseen by the search for deadlocks.
     /// `session` is as for [`await_table_writers`].
     pub async fn of_table(core: &Rc<Core>, table: TableId, session: Option<(TransactionId, i32)>) -> Result<Pause> {

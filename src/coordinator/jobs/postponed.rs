@@ -1,25 +1,13 @@
 //! The moves of a core that have given way to sessions (`pause.rs`). The core makes its other moves meanwhile.
 
 use super::migration::Copied;
-use crate::{
-    base::ids::{KeyspaceId, TabletId},
-    catalog::{Catalog, index_keyspace::tables_in},
-};
+use crate::base::ids::{KeyspaceId, TabletId};
 use std::{collections::BTreeMap, time::Duration};
 
 /// The longest time between two attempts.
 const DELAY_MAX: Duration = Duration::from_secs(5);
 /// How long a copy is kept without being brought up to date. All tables keep their old row versions for it.
 const COPY_KEPT: Duration = Duration::from_secs(600);
-
-/// How long a job gives way, unless it concerns an `auto` table or new partitioning. Without a limit, one idle session would keep
-/// all tables that share its partitions from following the nodes and cores.
-const GIVING_WAY_MAX: Duration = Duration::from_secs(60);
-
-/// Whether such a job switches without a pause. `since` is when it first gave way.
-pub(super) fn is_overdue(since: Option<Duration>, now: Duration) -> bool {
-    since.is_some_and(|since| now >= since + GIVING_WAY_MAX)
-}
 
 /// A keyspace, and the source and target of its rows.
 type Move = (KeyspaceId, TabletId, TabletId);
@@ -31,15 +19,6 @@ pub(super) struct Attempts {
     pub since: Option<Duration>,
     next: Duration,
     pub copied: Option<Copied>,
-}
-
-impl Attempts {
-    /// Whether the next one still gives way to sessions.
-    pub fn pauses(&self, catalog: &Catalog, keyspace: KeyspaceId, now: Duration) -> bool {
-        !is_overdue(self.since, now)
-            || catalog.keyspace(keyspace).is_some_and(|it| it.is_auto())
-            || tables_in(catalog, keyspace).any(|table| table.is_auto)
-    }
 }
 
 #[derive(Default)]

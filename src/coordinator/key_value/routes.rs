@@ -7,6 +7,7 @@ use crate::{
     catalog::ReplicationMode,
     cluster::Topology,
     coordinator::Coordinator,
+    coordinator::state::cold_sort,
     error::Result,
     transport::kv,
 };
@@ -93,7 +94,7 @@ impl Routes<'_> {
 
 fn replicas(topology: &Topology, tablet: TabletId) -> Vec<kv::Seat> {
     let mut seats: Vec<Seat> = topology.places(tablet).map(|place| place.seat).collect();
-    seats.sort_by_key(|seat| !topology.may_lead(tablet, *seat));
+    cold_sort::by_key(&mut seats, |seat| !topology.may_lead(tablet, *seat));
     seats.into_iter().map(encode_seat).collect()
 }
 

@@ -8,7 +8,7 @@ use crate::{
         sqlstate::SqlState,
     },
     catalog::Object,
-    coordinator::state::activity::cluster_activity::ClusterActivity,
+    coordinator::state::{activity::cluster_activity::ClusterActivity, cold_sort},
     error::{Error, Result},
     rpc::{
         Stop,
@@ -57,10 +57,12 @@ impl Monitor {
             let database = |id: u32| catalog.name_of(Object::Database(DatabaseId(id)));
             let age_ms = |since: i64| (since != 0).then(|| (now - since).max(0) as f64 / 1e3);
             let (mut sessions, mut statements) = (Vec::from_iter(all.sessions()), all.statements());
-            sessions.sort_by_key(|(_, it)| (!it.is_active, it.transaction == 0, it.state_changed, it.process_id));
+            cold_sort::by_key(&mut sessions, |(_, it)| {
+                (!it.is_active, it.transaction == 0, it.state_changed, it.process_id)
+            });
             let total_ms = statements.iter().fold(0.0, |sum: f64, it| sum + it.total_ms);
             statements.retain(|it| search.is_empty() || it.text.to_lowercase().contains(&search));
-            statements.sort_by(|a, b| key(b).total_cmp(&key(a)));
+            cold_sort::by(&mut statements, |a, b| key(b).total_cmp(&key(a)));
             let shown_sessions = sessions.iter().take(limit).map(|(seat, it)| {
             json!({
                 "pid": it.process_id, "node": topology.name_of(seat.node), "user": it.user, "database": database(it.database),

@@ -4,6 +4,7 @@ use crate::{
     base::ids::NodeId,
     cluster::proto::{History, HistoryRequest, Proto, Sample},
     coordinator::state::{
+        cold_sort,
         shared::Core,
         status::report::{ANSWER_MAX, ask_nodes},
     },
@@ -72,7 +73,7 @@ pub(super) async fn events(core: &Core, limit: u32) -> Value {
         |node: NodeId| HistoryRequest { events: limit, only_local_events: node != own, ..HistoryRequest::default() };
     let (found, missing) = collect(core, request).await;
     let mut events = Vec::from_iter(found.into_iter().flat_map(|(_, history)| history.events));
-    events.sort_by_key(|event| event.time_ms);
+    cold_sort::by_key(&mut events, |event| event.time_ms);
     let newest = events.iter().rev().take(limit as usize).map(|event| {
         json!({ "time_ms": event.time_ms, "kind": event.kind, "severity": event.severity, "message": event.message })
     });

@@ -6,7 +6,10 @@ use crate::{
         sqlstate::SqlState,
     },
     cluster::proto::{LogEntry, MemtableEntry, SstableEntry},
-    coordinator::{partitions::member, state::shared::Core},
+    coordinator::{
+        partitions::member,
+        state::{cold_sort, shared::Core},
+    },
     error::{Error, Result},
     rpc::{Router, calls},
 };
@@ -51,10 +54,10 @@ pub(super) async fn list(core: &Core, name: &str, listing: StorageListing, limit
             Candidate { rank, place: (id, place), entry }
         }));
         is_truncated |= has_more || chosen.len() > limit;
-        chosen.sort_unstable_by_key(|candidate| (candidate.rank, candidate.place));
+        cold_sort::by_key(&mut chosen, |candidate| (candidate.rank, candidate.place));
         chosen.truncate(limit);
     }
-    chosen.sort_unstable_by_key(|candidate| candidate.place);
+    cold_sort::by_key(&mut chosen, |candidate| candidate.place);
     let mut entries = Vec::with_capacity(chosen.len());
     for candidate in chosen {
         entries.push(entry_json(candidate.place.0, candidate.entry));

@@ -20,7 +20,10 @@ use crate::{
             hot_spots::Repartitioning,
             load::{self, ColdRule, HotRule, Load},
         },
-        state::status::report::{ANSWER_MAX, ask_all_cores},
+        state::{
+            cold_sort,
+            status::report::{ANSWER_MAX, ask_all_cores},
+        },
     },
     error::{Effect, Error, Result},
     kv::quorum::{Consistency, Quorums},
@@ -65,7 +68,7 @@ impl HotSpots {
                 core.shard.env().yield_if_needed().await;
             }
             let mut keys = Vec::from_iter(sums);
-            keys.sort_by_key(|(_, ops)| Reverse(*ops));
+            cold_sort::by_key(&mut keys, |(_, ops)| Reverse(*ops));
             let (top, types) = (keys.into_iter().take(count), core.shard.catalog().types());
             Ok(top.map(|((key, _), ops)| HotKey { key: key_text::primary_key(&table, &key, &types), ops }).collect())
         })

@@ -37,14 +37,19 @@ use std::{rc::Rc, sync::Arc};
 pub struct Partitions(pub(super) Rc<Core>);
 
 impl Partitions {
-    /// The catalog's version, which grows with every change of a partition map, and the partitions of a table or index.
-    pub fn list<'a>(&'a self, name: &'a TableName) -> Boxed<'a, Result<(u64, Vec<PartitionInfo>)>> {
+    /// The catalog's version, which grows with every change of a partition map, the partitions of a table or index, and the name of
+    /// their partitioner.
+    pub fn list<'a>(&'a self, name: &'a TableName) -> Boxed<'a, Result<(u64, Vec<PartitionInfo>, &'static str)>> {
         boxed(async move {
             let (catalog, found) = self.resolve_partitioned(name).await?;
             let report = ClusterReport::collect(&self.0).await;
             // A transfer changes only the topology.
             let version = catalog.version() + self.0.shard.control().topology().version;
-            Ok((version, report.partitions(&found.keyspace, &found.table).collect()))
+            Ok((
+                version,
+                report.partitions(&found.keyspace, &found.table).collect(),
+                found.keyspace.partitioner().name(),
+            ))
         })
     }
 

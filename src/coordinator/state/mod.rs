@@ -4,6 +4,7 @@
 pub mod access;
 pub mod activity;
 pub mod cancel;
+pub mod cold_sort;
 pub mod connection;
 pub(crate) mod constraints;
 pub(crate) mod drawn;

@@ -24,7 +24,10 @@ mod source;
 
 pub use finding::{Finding, FindingKind};
 
-use super::{partitions::TableName, state::shared::Core};
+use super::{
+    partitions::TableName,
+    state::{cold_sort, shared::Core},
+};
 use crate::{
     base::{
         boxed::boxed,
@@ -201,7 +204,7 @@ impl Selection {
             tables.push(table.clone());
             tables.extend(table.salting().and_then(|salting| catalog.table(salting.companion)).cloned());
         }
-        tables.sort_by_key(|table| table.id);
+        cold_sort::by_key(&mut tables, |table| table.id);
         tables
     }
 }

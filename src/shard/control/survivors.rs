@@ -5,6 +5,7 @@
 
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         features::Feature,
         ids::{TabletId, TransactionId},
         join::join_all,
@@ -34,26 +35,38 @@ struct Survey {
 }
 
 /// Fails unless all replicas on nodes that are not lost answer: a silent one may have the most recent log.
-async fn survey(router: &Router, topology: &Topology, id: TabletId, about: Option<TransactionId>) -> Result<Survey> {
-    router.require_feature(Feature::TabletRecovery)?;
-    let ask = |place: Place| async move {
-        let transaction = about.map(|transaction| transaction.0);
-        let request = Proto(SurvivorRequest { tablet: id.0, incarnation: place.incarnation, transaction });
-        match router.env().timeout(REPORT_MAX, router.call_seat(place.seat, calls::InspectSurvivor { request })).await {
-            Some(Ok(Proto(report))) => Ok((place, report)),
-            Some(Err(error)) => Err(no_answer(topology, id, place).with_detail(error.message().to_owned())),
-            None => Err(no_answer(topology, id, place)),
+fn survey<'a>(
+    router: &'a Router,
+    topology: &'a Topology,
+    id: TabletId,
+    about: Option<TransactionId>,
+) -> Boxed<'a, Result<Survey>> {
+    boxed(async move {
+        router.require_feature(Feature::TabletRecovery)?;
+        let ask = |place: Place| async move {
+            let transaction = about.map(|transaction| transaction.0);
+            let request = Proto(SurvivorRequest { tablet: id.0, incarnation: place.incarnation, transaction });
+            match router
+                .env()
+                .timeout(REPORT_MAX, router.call_seat(place.seat, calls::InspectSurvivor { request }))
+                .await
+            {
+                Some(Ok(Proto(report))) => Ok((place, report)),
+                Some(Err(error)) => Err(no_answer(topology, id, place).with_detail(error.message().to_owned())),
+                None => Err(no_answer(topology, id, place)),
+            }
+        };
+        let replies = join_all(live_places(topology, id).into_iter().map(|place| Box::pin(ask(place))).collect()).await;
+        let mut survivors = replies.into_iter().collect::<Result<Vec<_>>>()?;
+        survivors.retain(|(_, report)| report.last_index > 0);
+        survivors.sort_by_key(|(place, report)| (Reverse((report.last_term, report.last_index)), *place));
+        if router.tablets().own().is_broken(Broken::RebuildsFromOldestLog) {
+            survivors.reverse();
         }
-    };
-    let replies = join_all(live_places(topology, id).into_iter().map(|place| Box::pin(ask(place))).collect()).await;
-    let mut survivors = replies.into_iter().collect::<Result<Vec<_>>>()?;
-    survivors.retain(|(_, report)| report.last_index > 0);
-    survivors.sort_by_key(|(place, report)| (Reverse((report.last_term, report.last_index)), *place));
-    if router.tablets().own().is_broken(Broken::RebuildsFromOldestLog) {
-        survivors.reverse();
-    }
-    let is_complete = topology.tablets.get(&id).is_some_and(|tablet| meets_every_quorum(topology, tablet, &survivors));
-    Ok(Survey { survivors, is_complete })
+        let is_complete =
+            topology.tablets.get(&id).is_some_and(|tablet| meets_every_quorum(topology, tablet, &survivors));
+        Ok(Survey { survivors, is_complete })
+    })
 }
 
 fn live_places(topology: &Topology, id: TabletId) -> Vec<Place> {

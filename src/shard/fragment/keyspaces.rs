@@ -22,7 +22,8 @@ pub(super) fn keyspace_of(
 ) -> Result<Arc<Keyspace>> {
     let id = table.keyspace_of(index);
     let new = context.new_keyspaces.iter().find(|keyspace| keyspace.id == id).cloned();
-    new.or_else(|| tablet.transactions.with_catalog(|catalog| catalog.keyspace(id).cloned())).ok_or_else(|| {
+    let known = new.or_else(|| tablet.transactions.with_catalog(|catalog| catalog.keyspace(id).cloned()));
+    known.or_else(|| tablet.transactions.dropped_keyspace(id)).ok_or_else(|| {
         let part = if id == table.keyspace { "table" } else { "an index of table" };
         let message = format!("{part} \"{}\" was dropped or is not known here yet", table.name);
         Error::new(SqlState::SERIALIZATION_FAILURE, message)

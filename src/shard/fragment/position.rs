@@ -41,6 +41,12 @@ impl Part {
     pub async fn check_ownership(&mut self, view: &ReadView, keyspace: &Keyspace, index: IndexId) -> Result<()> {
         let checked = self.tablet.transactions.check_scan(view, keyspace.id, &self.positions).await;
         let has_strays = checked.map_err(|failure| self.tablet.error(failure))? || self.has_strays;
+        if index != IndexId::PRIMARY {
+            self.tablet
+                .transactions
+                .check_not_forgotten(view, keyspace.id)
+                .map_err(|failure| self.tablet.error(failure))?;
+        }
         self.has_strays = (has_strays || self.may_have_missed_move())
             && !keyspace.partitioner().has_exact_ranges(index, &self.positions);
         Ok(())

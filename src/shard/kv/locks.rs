@@ -3,6 +3,7 @@
 use super::Kv;
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         ids::{NodeId, Seat, ShardId, TransactionId},
         join::join_all,
         lock_mode::LockMode,
@@ -68,19 +69,23 @@ impl Kv {
     }
 
     /// The table locks, advisory locks and waits on all nodes that answer.
-    pub async fn list_locks(&self) -> Result<Vec<LockInfo>> {
-        let (reports, sessions) = self.lock_reports().await;
-        let locks = reports.into_iter().flat_map(|report| report.locks);
-        let locks = locks.map(|lock| LockInfo { session: sessions.get(&lock.transaction).copied(), ..lock });
-        Ok(merge_table_waits(locks.collect()).into_iter().collect())
+    pub fn list_locks(&self) -> Boxed<'_, Result<Vec<LockInfo>>> {
+        boxed(async move {
+            let (reports, sessions) = self.lock_reports().await;
+            let locks = reports.into_iter().flat_map(|report| report.locks);
+            let locks = locks.map(|lock| LockInfo { session: sessions.get(&lock.transaction).copied(), ..lock });
+            Ok(merge_table_waits(locks.collect()).into_iter().collect())
+        })
     }
 
     /// Each waiting session with one that it waits for: a holder, or the one ahead of it in a queue.
-    pub async fn blocking_sessions(&self) -> Result<Vec<(SessionId, SessionId)>> {
-        let (reports, sessions) = self.lock_reports().await;
-        let waits = reports.into_iter().flat_map(|report| report.waits).filter(|wait| !wait.is_link());
-        let pairs = waits.filter_map(|wait| Some((*sessions.get(&wait.waiter)?, *sessions.get(&wait.holder)?)));
-        Ok(pairs.collect::<BTreeSet<_>>().into_iter().collect())
+    pub fn blocking_sessions(&self) -> Boxed<'_, Result<Vec<(SessionId, SessionId)>>> {
+        boxed(async move {
+            let (reports, sessions) = self.lock_reports().await;
+            let waits = reports.into_iter().flat_map(|report| report.waits).filter(|wait| !wait.is_link());
+            let pairs = waits.filter_map(|wait| Some((*sessions.get(&wait.waiter)?, *sessions.get(&wait.holder)?)));
+            Ok(pairs.collect::<BTreeSet<_>>().into_iter().collect())
+        })
     }
 
     async fn lock_reports(&self) -> (Vec<calls::LockReport>, BTreeMap<TransactionId, SessionId>) {

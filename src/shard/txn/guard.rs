@@ -24,11 +24,11 @@ use crate::{
         time::Timestamp,
         write::Write,
     },
-    catalog::{Catalog, SQL_KEYSPACE, TEMPORARY_KEYSPACE},
+    catalog::{Catalog, Keyspace, SQL_KEYSPACE, TEMPORARY_KEYSPACE},
     error::Result,
     storage::lsm::{Lsm, View},
 };
-use std::{cell::RefCell, rc::Rc};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 /// The newest ownership row of a tablet, kept in memory.
 #[derive(Default)]
@@ -128,6 +128,20 @@ impl Transactions {
             Some([then, ..]) if then.owned.covers(wanted) => Ok(then.owned != *wanted || !then.strays.is_empty()),
             Some(_) => Err(moved()),
         }
+    }
+
+    /// A keyspace that an index has lost lately. Its entries stay for older snapshots, like those of any dropped index.
+    pub(crate) fn dropped_keyspace(&self, id: KeyspaceId) -> Option<Arc<Keyspace>> {
+        self.0.moves.dropped(id).map(|(_, keyspace)| keyspace)
+    }
+
+    /// Follows [`Transactions::check_scan`] if the keyspace may be such a one. The next change of the ownership row forgets it,
+    /// and that check then passes as if nothing had ever moved.
+    pub(crate) fn check_not_forgotten(&self, view: &ReadView, keyspace: KeyspaceId) -> Result<(), Failure> {
+        let Some((version, _)) = self.0.moves.dropped(keyspace) else { return Ok(()) };
+        let is_forgotten =
+            self.ownership_now().is_some_and(|row| row.catalog_version() > version && row.current(keyspace).is_none());
+        if is_forgotten && !view.is_of_past() { Err(moved()) } else { Ok(()) }
     }
 
     /// Fails if a key that was read, or found missing, belonged to another tablet at the view's time.

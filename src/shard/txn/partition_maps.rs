@@ -22,6 +22,8 @@ pub(super) struct Moves {
     last: Cell<u64>,
     /// The maps that they have replaced, newest first.
     replaced: RefCell<VecDeque<PartitionMap>>,
+    /// The last maps of the keyspaces that indexes have lost, newest first.
+    dropped: RefCell<VecDeque<PartitionMap>>,
 }
 
 impl Moves {
@@ -40,6 +42,17 @@ impl Moves {
         }
         moved.into_iter().for_each(|keyspace| replaced.push_front((before.version(), keyspace)));
         replaced.truncate(MAPS_MAX);
+        let mut dropped = self.dropped.borrow_mut();
+        for table in now.tables_changed_since(before).into_iter().filter_map(|id| before.table(id)) {
+            let lost = table.keyspaces().filter(|id| *id != table.keyspace && now.keyspace(*id).is_none());
+            lost.filter_map(|id| before.keyspace(id)).for_each(|it| dropped.push_front((before.version(), it.clone())));
+            dropped.truncate(MAPS_MAX);
+        }
+    }
+
+    /// The last map of a keyspace that an index has lost lately.
+    pub fn dropped(&self, id: KeyspaceId) -> Option<PartitionMap> {
+        self.dropped.borrow().iter().find(|(_, keyspace)| keyspace.id == id).cloned()
     }
 
     /// The map of a keyspace in the current catalog, and then the earlier ones.

@@ -2,7 +2,11 @@
 
 use super::{Demand, Transactions};
 use crate::{
-    base::{ids::StorageId, position::Intervals},
+    base::{
+        boxed::{Boxed, boxed},
+        ids::StorageId,
+        position::Intervals,
+    },
     catalog::{Keyspace, Partition, Table, index_keyspace::leading_index},
     cluster::proto::WeightedPosition,
     error::Result,
@@ -54,27 +58,31 @@ impl Transactions {
 
     /// About `count` samples of each table's rows at some positions of their keyspace, ascending. In the keyspace of an index they
     /// are of its entries.
-    pub async fn sample_positions(
-        &self,
-        keyspace: &Keyspace,
-        tables: &[&Table],
-        positions: &Intervals,
+    pub fn sample_positions<'a>(
+        &'a self,
+        keyspace: &'a Keyspace,
+        tables: &'a [&'a Table],
+        positions: &'a Intervals,
         count: usize,
-    ) -> Result<Vec<PositionSample>> {
-        let (partitioner, mut samples) = (keyspace.partitioner(), Vec::new());
-        for table in tables {
-            let ranges = partitioner.key_ranges(table, leading_index(table, keyspace.id), positions);
-            for range in &ranges {
-                let count = (count / ranges.len()).max(SAMPLES_PER_RANGE_MIN);
-                for sample in self.0.lsm.sample_keys(&range.start, &range.end, count).await? {
-                    let position = partitioner.position_of_key(table, &sample.key).filter(|at| positions.contains(at));
-                    samples.extend(position.map(|at| PositionSample { position: at.to_vec(), bytes: sample.bytes }));
+    ) -> Boxed<'a, Result<Vec<PositionSample>>> {
+        boxed(async move {
+            let (partitioner, mut samples) = (keyspace.partitioner(), Vec::new());
+            for table in tables {
+                let ranges = partitioner.key_ranges(table, leading_index(table, keyspace.id), positions);
+                for range in &ranges {
+                    let count = (count / ranges.len()).max(SAMPLES_PER_RANGE_MIN);
+                    for sample in self.0.lsm.sample_keys(&range.start, &range.end, count).await? {
+                        let position =
+                            partitioner.position_of_key(table, &sample.key).filter(|at| positions.contains(at));
+                        samples
+                            .extend(position.map(|at| PositionSample { position: at.to_vec(), bytes: sample.bytes }));
+                    }
+                    self.0.env.yield_if_needed().await;
                 }
-                self.0.env.yield_if_needed().await;
             }
-        }
-        samples.sort_unstable();
-        Ok(samples)
+            samples.sort_unstable();
+            Ok(samples)
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::{
     base::{
+        convert,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -87,11 +88,7 @@ fn integer(value: &Expr, from: DataType, column: DataType, equality: bool) -> Op
             Value::Null => return Some(null(column)),
             _ => return None,
         };
-        let fitting = match column.kind {
-            TypeKind::Int2 => i16::try_from(number).ok().map(Value::Int2),
-            _ => i32::try_from(number).ok().map(Value::Int4),
-        };
-        return match fitting {
+        return match convert::integer(number, column.kind).ok() {
             Some(value) => Some(Expr::Literal { value, data_type: column }),
             None => equality.then(|| null(column)),
         };

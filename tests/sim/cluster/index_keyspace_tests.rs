@@ -113,6 +113,21 @@ fn split_indexes_follow_writes_and_schema_changes() {
 }
 
 #[test]
+fn an_expression_that_fails_in_the_sample_names_its_row() {
+    with_meter_of(small(1), SHAPES[0], |meter| async move {
+        meter
+            .setup(&["CREATE TABLE z (k int PRIMARY KEY, v int)", "INSERT INTO z SELECT generate_series(1, 64), 0"])
+            .await;
+        let mut session = meter.session(0, 0);
+        let create = "CREATE INDEX CONCURRENTLY inverse ON z ((1 / v)) WITH (placement = 'global')";
+        let error = ask(&mut session, create).await.unwrap_err();
+        assert!(error.hint().is_some_and(|hint| hint.starts_with("The index entry of the row (k)=(")), "{error:?}");
+        // A later failure would have left an invalid index.
+        assert_eq!(ask(&mut session, "DROP INDEX inverse").await.unwrap_err().state().as_str(), "42704");
+    });
+}
+
+#[test]
 fn the_general_plan_asks_only_the_partitions_that_it_needs() {
     with_meter_of(small(1), SHAPES[0], |meter| async move {
         create_tables(&meter).await;

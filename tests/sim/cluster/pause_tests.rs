@@ -300,6 +300,53 @@ fn an_idle_session_holds_up_the_jobs_of_other_than_auto_tables_only_for_a_minute
 }
 
 #[test]
+fn conversions_wait_for_a_holder_without_limit() {
+    with_meter_of(small(1), SINGLE, |meter| async move {
+        let changes = [CONVERSIONS[0], CONVERSIONS[1], "ALTER TABLE t# SET (replication = 'leader')"];
+        let tables = ["0", "1"].map(|number| TABLES.replace('#', number)).join(";");
+        let auto =
+            "CREATE TABLE t2 (k int PRIMARY KEY, v int) WITH (partitioning = 'auto'); INSERT INTO t2 VALUES (60, 60)";
+        meter.setup(&[READ_COMMITTED, &tables, auto]).await;
+        let meter = &meter;
+        let case = |(number, change): (usize, &'static str)| async move {
+            let holding = "BEGIN | DECLARE c CURSOR FOR SELECT (SELECT v FROM t# WHERE k > n ORDER BY k LIMIT 1) \
+                           FROM generate_series(55, 57) n | 90000 | MOVE ALL c";
+            let end_of = async |script: &str| {
+                play(meter, &mut session(meter, number), &script.replace('#', &number.to_string())).await.unwrap();
+                meter.scenario.env.now()
+            };
+            let (released, changed) = zip(end_of(holding), end_of(&format!("200 | {change}"))).await;
+            assert!(released <= changed, "{change}");
+        };
+        join_all(changes.into_iter().enumerate().map(case).map(Box::pin).collect()).await;
+    });
+}
+
+#[test]
+fn a_cursor_outlasts_the_keyspace_of_its_index_while_tablets_remember_their_ranges() {
+    for shape in [SINGLE, CLUSTER] {
+        with_meter_of(small(1), shape, |meter| async move {
+            meter.setup(&[READ_COMMITTED, &TABLES.replace('#', ""), "ALTER INDEX i SET (placement = 'global')"]).await;
+            meter.setup(&["CREATE TABLE other (k int PRIMARY KEY) PARTITION BY RANGE (k)"]).await;
+            act(&meter, "i", split(50), true).await;
+            let declare = "3000 | SET enable_seqscan = off | BEGIN | DECLARE c CURSOR FOR \
+                           SELECT sum((SELECT k FROM t WHERE v > n ORDER BY v LIMIT 1)) FROM generate_series(47, 52) n";
+            let [mut own, mut early, mut late] = [0, 1, 2].map(|number| session(&meter, number));
+            for reader in [&mut early, &mut late] {
+                play(&meter, reader, declare).await.unwrap();
+            }
+            let change = "BEGIN | ALTER INDEX i SET (placement = 'local') | COMMIT | UPDATE t SET v = 0 | 3000";
+            play(&meter, &mut own, change).await.unwrap();
+            assert_eq!(ask(&mut early, "FETCH c").await.unwrap(), "Int8(303)\nFETCH 1");
+            for key in [30, 20, 10] {
+                act(&meter, "other", split(key), true).await;
+            }
+            assert_eq!(ask(&mut late, "FETCH c").await.unwrap_err().state().as_str(), "40001");
+        });
+    }
+}
+
+#[test]
 fn online_ddl_waits_neither_for_itself_nor_for_unrelated_sessions() {
     with_meter_of(small(1), SINGLE, |meter| async move {
         meter.setup(&[READ_COMMITTED, &TABLES.replace('#', ""), "CREATE DATABASE elsewhere"]).await;

@@ -28,12 +28,15 @@ class Oracle:
     def __init__(self, postgres: Server, setup: list[str]) -> None:
         self.postgres, self.setup = postgres, setup
         self.setup_outcomes = postgres.reset(setup)
+        # All that the script has run so far. The catalog would not show the constraints of a failed transaction.
+        self.statements = list(setup)
         self.accepted: list[tuple[str, Schedule]] = []
         # The statement that each process of PostgreSQL has begun last.
         self.latest: dict[int, Event] = {}
 
     def explain(self, events: list[Event], level: str, contents: Contents) -> None:
         """Leaves PostgreSQL in the state after the round, or raises what stands in the way."""
+        self.statements += [event.step.sql for event in events]
         dead_ends: list[Schedule] = []
         mismatches: list[Mismatch] = []
         for schedule in schedules(events, level):
@@ -101,8 +104,16 @@ class Oracle:
             return Undecided('distdb keeps a check pending for every row with a deferred unique key, which prevents DDL')
         if expected.sqlstate == '55006' and any(it.outcome.tag == 'DECLARE CURSOR' for it in event.transaction):
             return Undecided('under a cursor distdb allows DDL that changes no column, index or constraint')
+        if expected.sqlstate == '55006' and self.may_be_pending_null_key(expected.message):
+            return Undecided('distdb keeps no check pending for a foreign key that is NULL, so it allows DDL')
         kind = f'{event.outcome.sqlstate or "success"} instead of {expected.sqlstate or "success"}'
         return Difference(kind if event.outcome.sqlstate or expected.sqlstate else 'result', f'{event}, PostgreSQL: {expected}')
+
+    def may_be_pending_null_key(self, message: str) -> bool:
+        """Whether PostgreSQL refuses DDL for the pending events of a table that has been given a deferrable foreign key."""
+        table = re.search(r'"(\w+)" because it has pending trigger events', message)
+        return table is not None and any(
+            re.search(rf'ALTER TABLE {table[1]} ADD [^;]*FOREIGN KEY [^;]*DEFERRABLE', sql) for sql in self.statements)
 
     def judge_wait(self, event: Event, session: Session, blockers: list[Session]) -> Difference | Undecided:
         """PostgreSQL still waits where distdb has answered."""

@@ -13,7 +13,11 @@ mod source;
 mod switch;
 mod target;
 
-use super::{POLL, RETRY, change_catalog, pause::has_given_way, postponed::is_overdue, running};
+use super::{
+    POLL, RETRY, change_catalog,
+    pause::{Purpose, has_given_way},
+    running,
+};
 use crate::{
     base::{
         boxed::boxed,
@@ -145,8 +149,9 @@ impl Job {
         }
         let (env, target) = (core.shard.env(), &copy.target);
         let repartitions = target.hidden.replaces.as_ref().is_some_and(|change| change.repartitions);
-        let pauses = repartitions || target.table.is_auto || !is_overdue(self.gave_way_at, env.now());
-        let switched = boxed(switch::run(core, copy, pauses)).await;
+        let purpose =
+            if repartitions { Purpose::Placement } else { Purpose::Replication { gave_way_at: self.gave_way_at } };
+        let switched = boxed(switch::run(core, copy, purpose)).await;
         if switched.as_ref().is_err_and(has_given_way) {
             self.gave_way_at.get_or_insert(env.now());
         }

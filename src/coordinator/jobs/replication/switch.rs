@@ -16,7 +16,9 @@ use crate::{
     },
     catalog::{Catalog, ReplicationMode, replacement},
     coordinator::{
-        jobs::{CATALOG_LOCK_TIMEOUT, CATALOG_LOCKED, catalog_transaction::CatalogTransaction, placement},
+        jobs::{
+            CATALOG_LOCK_TIMEOUT, CATALOG_LOCKED, catalog_transaction::CatalogTransaction, pause::Purpose, placement,
+        },
         state::shared::Core,
     },
     error::{Error, Result},
@@ -30,13 +32,13 @@ const CLOSED_MAX: Duration = Duration::from_secs(8);
 const MULTI_CLOSED_MAX: Duration = Duration::from_secs(3);
 
 /// One attempt. After a failure the writers go on, and the copy stays valid.
-pub(super) async fn run(core: &Rc<Core>, copy: &mut TableCopy, pauses: bool) -> Result<()> {
+pub(super) async fn run(core: &Rc<Core>, copy: &mut TableCopy, purpose: Purpose) -> Result<()> {
     let (id, is_multi) = (copy.target.table.id, copy.target.table.is_multi());
     check_hints_delivered(core, &copy.target).await?;
     // Unrelated schema changes are waited for here, while no writer is blocked.
     let unlocked = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await;
     unlocked.map_err(|error| blocked(error, CATALOG_LOCKED))?.rollback().await;
-    let locked = CatalogTransaction::begin_with_table(core, id, pauses).await;
+    let locked = CatalogTransaction::begin_with_table(core, id, purpose).await;
     let mut transaction =
         locked.map_err(|error| blocked(error, "an open transaction uses the table or the catalog"))?;
     let catalog = transaction.catalog();

@@ -4,6 +4,7 @@ use crate::{
     base::ids::KeyspaceId,
     catalog::{Catalog, Table, index_conversion, key_text::name_path},
     cluster::{Job, JobId},
+    coordinator::state::cold_sort,
 };
 use serde::Serialize;
 
@@ -30,7 +31,7 @@ pub fn list(catalog: &Catalog, selects: impl Fn(&Table) -> bool) -> Vec<Conversi
         let (index, decided_at_ms, reason) = (index.name.clone(), conversion.decided_at / 1000, conversion.reason());
         Some(ConversionStatus { database, schema, table, index, state, decided_at_ms, reason })
     }));
-    all.sort_by_key(|status| std::cmp::Reverse(status.decided_at_ms));
+    cold_sort::by_key(&mut all, |status| std::cmp::Reverse(status.decided_at_ms));
     all
 }
 

@@ -30,8 +30,8 @@ pub(super) fn group() -> Group {
 
 async fn list(request: Request) -> Result<Response> {
     let table = only_table_name(&request)?;
-    let (version, list) = request.reader_of(&table).await?.partitions().list(&table).await?;
-    Response::json(&json!({ "version": version, "partitions": list }))
+    let (version, list, partitioner) = request.reader_of(&table).await?.partitions().list(&table).await?;
+    Response::json(&json!({ "version": version, "partitioner": partitioner, "partitions": list }))
 }
 
 async fn locate(request: Request) -> Result<Response> {

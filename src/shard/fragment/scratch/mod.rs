@@ -30,7 +30,7 @@ pub use row_store::{RowStore, SpillLimits};
 use super::scans::Scans;
 use crate::{
     base::{
-        boxed::boxed,
+        boxed::{Boxed, boxed},
         hash::{self, HashMap},
         sqlstate::SqlState,
     },
@@ -192,26 +192,28 @@ impl ScratchFile {
     }
 
     /// Stores a block.
-    pub(super) async fn write(&mut self, id: BlockId, bytes: &[u8]) -> Result<()> {
-        let scratch = self.scratch.clone();
-        let Open { file, path } = self.opened().await?;
-        let (file, path) = (file.clone(), path.clone());
-        let before = self.space.end();
-        let offset = self.space.take(padded(bytes.len()));
-        add(&scratch.0.bytes, self.space.end() - before);
-        if offset + padded(bytes.len()) > self.bytes_max {
-            // A row store may go on after a rollback to a savepoint.
-            self.space.give_back(offset, padded(bytes.len()));
-            let message = format!("temporary file size exceeds temp_file_limit ({}kB)", self.bytes_max >> 10);
-            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message)
-                .with_hint("Narrow the query, or raise temp_file_limit if there is room on the disk."));
-        }
-        add(&scratch.0.written_bytes, padded(bytes.len()));
-        let written = file.write_at(offset, Buffer::padded(bytes)).await;
-        written.map_err(|error| Error::io(format!("cannot write the temporary file {}", path.display()), error))?;
-        self.blocks.insert(id, Block { offset, bytes: bytes.len(), checksum: hash::bytes(bytes) });
-        self.held.change(self.blocks.capacity() * size_of::<(BlockId, Block)>() + self.space.bytes());
-        Ok(())
+    pub(super) fn write<'a>(&'a mut self, id: BlockId, bytes: &'a [u8]) -> Boxed<'a, Result<()>> {
+        boxed(async move {
+            let scratch = self.scratch.clone();
+            let Open { file, path } = self.opened().await?;
+            let (file, path) = (file.clone(), path.clone());
+            let before = self.space.end();
+            let offset = self.space.take(padded(bytes.len()));
+            add(&scratch.0.bytes, self.space.end() - before);
+            if offset + padded(bytes.len()) > self.bytes_max {
+                // A row store may go on after a rollback to a savepoint.
+                self.space.give_back(offset, padded(bytes.len()));
+                let message = format!("temporary file size exceeds temp_file_limit ({}kB)", self.bytes_max >> 10);
+                return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message)
+                    .with_hint("Narrow the query, or raise temp_file_limit if there is room on the disk."));
+            }
+            add(&scratch.0.written_bytes, padded(bytes.len()));
+            let written = file.write_at(offset, Buffer::padded(bytes)).await;
+            written.map_err(|error| Error::io(format!("cannot write the temporary file {}", path.display()), error))?;
+            self.blocks.insert(id, Block { offset, bytes: bytes.len(), checksum: hash::bytes(bytes) });
+            self.held.change(self.blocks.capacity() * size_of::<(BlockId, Block)>() + self.space.bytes());
+            Ok(())
+        })
     }
 
     /// Reads a block, and frees its space.

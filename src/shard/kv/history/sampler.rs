@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         ids::{NodeId, ShardId, TabletId},
         join::join_all,
         time::Timestamp,
@@ -38,31 +39,34 @@ struct Sampler {
 }
 
 /// A core's task. It sleeps while no history is kept.
-pub async fn run(kv: Kv) {
-    let (router, env) = (kv.router(), kv.router().env());
-    let (mut sampler, mut floor_due) = (Sampler { kv: kv.clone(), last: None }, Duration::ZERO);
-    loop {
-        let (topology, began) = (router.topology(), env.now());
-        let is_on = topology.settings.history().is_some();
-        let mut has_work = is_on;
-        if topology.settings.history_generation > 0 && router.tablets().peek(topology.system_tablet()).is_some() {
-            let outcome =
-                if is_on { sampler.sample(&topology).await.map(|()| true) } else { clear(&kv, &topology).await };
-            has_work =
-                outcome.inspect_err(|error| tracing::debug!(%error, "the time map was not updated")).unwrap_or(true);
-        }
-        if is_on && router.core() == ShardId(0) && began >= floor_due {
-            floor_due = began + FLOOR_INTERVAL;
-            if let Err(error) = current_window(&kv).await {
-                tracing::debug!(%error, "expired history stays for now");
+pub fn run(kv: Kv) -> Boxed<'static, ()> {
+    boxed(async move {
+        let (router, env) = (kv.router(), kv.router().env());
+        let (mut sampler, mut floor_due) = (Sampler { kv: kv.clone(), last: None }, Duration::ZERO);
+        loop {
+            let (topology, began) = (router.topology(), env.now());
+            let is_on = topology.settings.history().is_some();
+            let mut has_work = is_on;
+            if topology.settings.history_generation > 0 && router.tablets().peek(topology.system_tablet()).is_some() {
+                let outcome =
+                    if is_on { sampler.sample(&topology).await.map(|()| true) } else { clear(&kv, &topology).await };
+                has_work = outcome
+                    .inspect_err(|error| tracing::debug!(%error, "the time map was not updated"))
+                    .unwrap_or(true);
+            }
+            if is_on && router.core() == ShardId(0) && began >= floor_due {
+                floor_due = began + FLOOR_INTERVAL;
+                if let Err(error) = current_window(&kv).await {
+                    tracing::debug!(%error, "expired history stays for now");
+                }
+            }
+            if has_work {
+                env.sleep((began + INTERVAL_MIN).saturating_sub(env.now())).await;
+            } else if router.topology().version == topology.version {
+                router.topology_changed().await;
             }
         }
-        if has_work {
-            env.sleep((began + INTERVAL_MIN).saturating_sub(env.now())).await;
-        } else if router.topology().version == topology.version {
-            router.topology_changed().await;
-        }
-    }
+    })
 }
 
 impl Sampler {

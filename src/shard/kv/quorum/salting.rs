@@ -11,6 +11,7 @@
 use super::{Consistency, Quorums, Receipt, WriteOptions, partly_written};
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         ids::{IndexId, TabletId},
         key::{self, PREFIX_BYTES},
         merge::{self, Change, Mutation},
@@ -170,16 +171,18 @@ impl<'a> Quorums<'a> {
 
     /// The second step of ending the salting of a key, which needs all replicas. Returns the companion table that it has read, or
     /// `None` if the key is not in that step.
-    pub async fn drain_buckets(self, primary_key: &[u8]) -> Result<Option<Arc<Table>>> {
-        let Some(all) = self.salted_keys() else { return Ok(None) };
-        let (key, mut record) = (all.user_key(self.table, primary_key), None);
-        if all.find(&key).is_none_or(|salted| salted.buckets > 1) {
-            return Ok(None);
-        }
-        let consistency = Consistency { write: Some(Quorum::All), read: Some(Quorum::All), sloppy: Some(false) };
-        let everywhere = Quorums { consistency, ..self };
-        everywhere.merge_buckets(&all, &key, &mut record).await?;
-        let mutations = Vec::from_iter(record.map(|record| Mutation { key, change: Change::Merge(record) }));
-        everywhere.write_rows(mutations, WriteOptions::default()).await.map(|_| Some(all.companion))
+    pub fn drain_buckets(self, primary_key: &'a [u8]) -> Boxed<'a, Result<Option<Arc<Table>>>> {
+        boxed(async move {
+            let Some(all) = self.salted_keys() else { return Ok(None) };
+            let (key, mut record) = (all.user_key(self.table, primary_key), None);
+            if all.find(&key).is_none_or(|salted| salted.buckets > 1) {
+                return Ok(None);
+            }
+            let consistency = Consistency { write: Some(Quorum::All), read: Some(Quorum::All), sloppy: Some(false) };
+            let everywhere = Quorums { consistency, ..self };
+            everywhere.merge_buckets(&all, &key, &mut record).await?;
+            let mutations = Vec::from_iter(record.map(|record| Mutation { key, change: Change::Merge(record) }));
+            everywhere.write_rows(mutations, WriteOptions::default()).await.map(|_| Some(all.companion))
+        })
     }
 }

@@ -7,7 +7,7 @@
 use super::all;
 use crate::{
     base::{
-        boxed::boxed,
+        boxed::{Boxed, boxed},
         ids::{IndexId, Seat, TabletId},
         join::join_all,
         key::{self, PREFIX_BYTES, successor},
@@ -109,39 +109,44 @@ impl Smallest {
 impl Scan<'_> {
     /// The first entries whose key columns are at least `start` and less than `end`, in the order of these columns. Long values end
     /// the result before the limit; the flag says whether more entries may follow.
-    pub async fn run(&self, start: &[u8], end: Option<&[u8]>) -> Result<(Vec<Version>, bool)> {
-        let mut smallest =
-            Smallest { rows: BTreeMap::new(), bytes: 0, limit: self.limit, end: end.map(<[u8]>::to_vec) };
-        let is_ordered = self.keyspace.partitioner().is_ordered() && self.index == IndexId::PRIMARY;
-        let at_once = if is_ordered { 1 } else { RANGES_AT_ONCE };
-        let limit = u32::try_from(self.limit).unwrap_or(u32::MAX);
-        let tablets = self.keyspace.tablets();
-        let mut cursors = match self.partition_key {
-            _ if limit == 0 => Vec::new(),
-            Some(partition_key) => vec![self.cursor_at(partition_key, start)],
-            None if is_ordered || self.quorums.is_some() || self.followers.is_some() => self.cursors(tablets, start),
-            None => {
-                let left = boxed(self.read_by_core((start, end), limit, &mut smallest)).await;
-                self.cursors(tablets.filter(|(tablet, _)| left.contains(tablet)), start)
-            }
-        };
-        loop {
-            cursors.retain_mut(|cursor| cursor.narrow(smallest.end.as_deref()));
-            let round = cursors.split_off(cursors.len().saturating_sub(at_once));
-            if round.is_empty() {
-                return Ok((smallest.rows.into_values().collect(), smallest.end.as_deref() != end));
-            }
-            let pages = all(round.iter().map(|cursor| self.read_page(cursor, limit)).collect()).await?;
-            for (cursor, (page, has_more)) in round.into_iter().zip(pages) {
-                let tablet = cursor.tablet;
-                if let Some(((last, _), _)) = page.last().filter(|_| has_more) {
-                    cursors.push(Cursor { start: successor(last), ..cursor });
+    pub fn run<'a>(&'a self, start: &'a [u8], end: Option<&'a [u8]>) -> Boxed<'a, Result<(Vec<Version>, bool)>> {
+        boxed(async move {
+            let mut smallest =
+                Smallest { rows: BTreeMap::new(), bytes: 0, limit: self.limit, end: end.map(<[u8]>::to_vec) };
+            let is_ordered = self.keyspace.partitioner().is_ordered() && self.index == IndexId::PRIMARY;
+            let at_once = if is_ordered { 1 } else { RANGES_AT_ONCE };
+            let limit = u32::try_from(self.limit).unwrap_or(u32::MAX);
+            let tablets = self.keyspace.tablets();
+            let mut cursors = match self.partition_key {
+                _ if limit == 0 => Vec::new(),
+                Some(partition_key) => vec![self.cursor_at(partition_key, start)],
+                None if is_ordered || self.quorums.is_some() || self.followers.is_some() => {
+                    self.cursors(tablets, start)
                 }
-                // A bucket can also hold rows that are moving to this tablet, or have moved away.
-                let is_owned = |((key, _), _): &Version| self.keyspace.tablet_of_key(self.table, key) == Some(tablet);
-                page.into_iter().filter(is_owned).for_each(|row| smallest.add(row));
+                None => {
+                    let left = boxed(self.read_by_core((start, end), limit, &mut smallest)).await;
+                    self.cursors(tablets.filter(|(tablet, _)| left.contains(tablet)), start)
+                }
+            };
+            loop {
+                cursors.retain_mut(|cursor| cursor.narrow(smallest.end.as_deref()));
+                let round = cursors.split_off(cursors.len().saturating_sub(at_once));
+                if round.is_empty() {
+                    return Ok((smallest.rows.into_values().collect(), smallest.end.as_deref() != end));
+                }
+                let pages = all(round.iter().map(|cursor| self.read_page(cursor, limit)).collect()).await?;
+                for (cursor, (page, has_more)) in round.into_iter().zip(pages) {
+                    let tablet = cursor.tablet;
+                    if let Some(((last, _), _)) = page.last().filter(|_| has_more) {
+                        cursors.push(Cursor { start: successor(last), ..cursor });
+                    }
+                    // A bucket can also hold rows that are moving to this tablet, or have moved away.
+                    let is_owned =
+                        |((key, _), _): &Version| self.keyspace.tablet_of_key(self.table, key) == Some(tablet);
+                    page.into_iter().filter(is_owned).for_each(|row| smallest.add(row));
+                }
             }
-        }
+        })
     }
 
     /// Asks each core for the first entries of all tablets that it leads. Returns the tablets that were not read so.

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::{Boxed, boxed},
         ids::{IndexId, StorageId, TabletId},
         key, merge,
         sqlstate::SqlState,
@@ -262,16 +263,18 @@ pub struct Pages<'a> {
 
 impl Pages<'_> {
     /// The next page, in key order; `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Vec<Entry>>> {
-        let (mut page, mut bytes) = (BTreeMap::new(), 0);
-        while page.len() < PAGE_ROWS && bytes < PAGE_BYTES && !matches!(self.selection, Selection::Done) {
-            if let Some(entry) = self.step().await? {
-                bytes += entry.bytes();
-                page.insert(entry.key.clone(), entry);
+    pub fn next(&mut self) -> Boxed<'_, Result<Option<Vec<Entry>>>> {
+        boxed(async move {
+            let (mut page, mut bytes) = (BTreeMap::new(), 0);
+            while page.len() < PAGE_ROWS && bytes < PAGE_BYTES && !matches!(self.selection, Selection::Done) {
+                if let Some(entry) = self.step().await? {
+                    bytes += entry.bytes();
+                    page.insert(entry.key.clone(), entry);
+                }
+                self.replica.env.yield_if_needed().await;
             }
-            self.replica.env.yield_if_needed().await;
-        }
-        Ok((!page.is_empty()).then(|| page.into_values().collect()))
+            Ok((!page.is_empty()).then(|| page.into_values().collect()))
+        })
     }
 
     /// Looks at one key, and returns its record if that is selected.

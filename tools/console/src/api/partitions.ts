@@ -13,6 +13,11 @@ export interface Partition {
   ops: number;
 }
 
+export interface PartitionList {
+  partitioner: "hash" | "ring" | "range";
+  partitions: Partition[];
+}
+
 export interface Replica {
   tablet: number;
   node: string;
@@ -37,9 +42,8 @@ export function tableParameters(table: TableName): Record<string, string> {
   return isNamespace ? { namespace: table.name } : { table: dottedName(table), database: table.database };
 }
 
-export async function loadPartitions(table: TableName, signal: AbortSignal): Promise<Partition[]> {
-  const query = tableParameters(table);
-  return (await request<{ partitions: Partition[] }>("GET", "/cluster/partitions", { query, signal })).partitions;
+export function loadPartitions(table: TableName, signal: AbortSignal): Promise<PartitionList> {
+  return request<PartitionList>("GET", "/cluster/partitions", { query: tableParameters(table), signal });
 }
 
 export function loadReplicas(signal: AbortSignal): Promise<Replica[]> {

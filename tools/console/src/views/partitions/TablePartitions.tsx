@@ -17,7 +17,7 @@ import { mergeColdAction, rebalanceAction, resetMetricsAction, splitHotAction } 
 import { Jobs } from "../cluster/Jobs";
 import { PartitionDetails } from "./PartitionDetails";
 import { PartitionMap } from "./PartitionMap";
-import { type TableLayout, hasRanges, loadLayout } from "./layout";
+import { type TableLayout, loadLayout } from "./layout";
 
 const REFRESH_MS = 3000;
 const select = (pid: number) => navigate(addressWith({ pid }), { replace: true });
@@ -44,7 +44,6 @@ export function TablePartitions({ table }: { table: ReplicatedTable }) {
     <Loaded resource={layout}>
       {(data) => {
         const pid = clamp(Math.trunc(Number(query.pid)) || 0, 0, data.partitions.length - 1);
-        const isRange = hasRanges(partitioning, data);
         const note = `${plural(data.partitions.length, "partition")}${partitioning ? `, by ${partitioning}` : ""}`;
         return (
           <>
@@ -53,7 +52,7 @@ export function TablePartitions({ table }: { table: ReplicatedTable }) {
               <PartitionMap layout={data} selected={pid} onSelect={select} />
             </Card>
             <div class="columns">
-              <PartitionDetails table={table} layout={data} pid={pid} isRange={isRange} act={act} />
+              <PartitionDetails table={table} layout={data} pid={pid} isRange={data.isRange} act={act} />
               <Card title="Hot keys" note="estimated" flush>
                 <HotKeys resource={hotKeys} />
               </Card>

@@ -6,6 +6,8 @@ import { groupBy } from "../../lib/numbers";
 /** A table's partitions with the replicas that store them. */
 export interface TableLayout {
   partitions: Partition[];
+  /** Whether they are ranges of keys. An `auto` table without a usable key is hashed. */
+  isRange: boolean;
   nodes: string[];
   byTablet: Map<number, Replica[]>;
   hot: Set<number>;
@@ -14,7 +16,7 @@ export interface TableLayout {
 }
 
 export async function loadLayout(table: ReplicatedTable, signal: AbortSignal): Promise<TableLayout> {
-  const [partitions, nodes, replicas, hot] = await Promise.all([
+  const [{ partitioner, partitions }, nodes, replicas, hot] = await Promise.all([
     loadPartitions(table, signal),
     loadNodes(signal),
     loadReplicas(signal),
@@ -24,17 +26,12 @@ export async function loadLayout(table: ReplicatedTable, signal: AbortSignal): P
   const down = new Set(replicas.filter(({ state }) => state === "unavailable").map(({ tablet }) => tablet));
   return {
     partitions: partitions.map((partition) => (down.has(partition.tablet) ? { ...partition, owner: null } : partition)),
+    isRange: partitioner === "range",
     nodes: nodes.map(({ node }) => node),
     byTablet: groupBy(replicas, ({ tablet }) => tablet),
     hot: new Set(hot),
     hasLeaders: table.replication !== "multi",
   };
-}
-
-/** Whether partitions are ranges of keys. An `auto` table without a usable key is hashed, as its bounds show. */
-export function hasRanges(partitioning: unknown, { partitions }: TableLayout): boolean {
-  if (partitioning !== "auto") return partitioning === "range";
-  return !/^[0-9a-f]{20}$/.test(partitions[0]?.upper ?? "");
 }
 
 /** The colour step of a partition's load: 0 if it is idle, otherwise 1 to 5. Even load stays in the cool colours. */

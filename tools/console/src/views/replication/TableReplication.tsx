@@ -20,7 +20,7 @@ import { antiEntropyAction, failoverAction } from "./actions";
 import { REFRESH_MS } from "./refresh";
 
 async function loadTableReplicas(table: ReplicatedTable, signal: AbortSignal): Promise<Replica[]> {
-  const [partitions, replicas] = await Promise.all([loadPartitions(table, signal), loadReplicas(signal)]);
+  const [{ partitions }, replicas] = await Promise.all([loadPartitions(table, signal), loadReplicas(signal)]);
   const tablets = new Set(partitions.map(({ tablet }) => tablet));
   return replicas.filter(({ tablet }) => tablets.has(tablet));
 }
