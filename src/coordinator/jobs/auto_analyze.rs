@@ -2,6 +2,9 @@
 //!
 //! The first core gathers the statistics of a table anew when enough of its rows have changed (`state/activity/live.rs`): one table at a
 //! time, each at most once in [`PAUSE`], in the background class. Tables without statistics are analyzed when the node starts.
+//!
+//! ANALYZE reads all rows, so a tenth more rows can cost as much to analyze as to insert. Tables whose statistics are still about right
+//! therefore take turns, with a rest after each.
 
 use super::analyze::analyze;
 use crate::{
@@ -46,10 +49,13 @@ pub fn start_auto_analyze(core: &Rc<Core>) {
 
 /// Between two times that the same table is analyzed.
 const PAUSE: Duration = Duration::from_secs(60);
+/// The rest after a routine refresh, as a multiple of its duration. It is at most [`PAUSE`].
+const REST_FACTOR: u32 = 30;
 
 /// Analyzes tables that have changed much. `unknown` have never been analyzed.
 async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
     let mut analyzed: HashMap<TableId, Duration> = HashMap::default();
+    let mut rested_at = Duration::ZERO;
     loop {
         let Some(here) = core.upgrade().filter(|core| !core.stopping.get()) else { return };
         let (env, live) = (here.shard.env().clone(), here.live.clone());
@@ -59,17 +65,31 @@ async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
         let is_due = |table: &&Arc<Table>| unknown.contains(&table.id) || live.is_due(&catalog, table);
         let due: Vec<TableId> = catalog.user_tables().filter(is_due).map(|table| table.id).collect();
         let pauses = |table: &TableId| analyzed.get(table).is_some_and(|at| now < *at + PAUSE);
-        let (later, ready): (Vec<TableId>, Vec<TableId>) = due.into_iter().partition(pauses);
-        for table in ready {
+        let (later, mut ready): (Vec<TableId>, Vec<TableId>) = due.into_iter().partition(pauses);
+        // Those that have waited longest go first, so that none starves.
+        ready.sort_by_key(|table| analyzed.get(table).copied());
+        let is_routine = |id: TableId| catalog.table(id).is_some_and(|it| !live.is_unlike_statistics(&catalog, it));
+        let ready = Vec::from_iter(ready.into_iter().map(|table| (table, is_routine(table))));
+        let mut is_resting = false;
+        for (table, is_routine) in ready {
+            let began = env.now();
+            if is_routine && (is_resting || began < rested_at) {
+                is_resting = true;
+                continue;
+            }
             unknown.retain(|other| *other != table);
-            analyzed.insert(table, env.now());
+            analyzed.insert(table, began);
             if let Err(error) = analyze_in_background(&here, table).await {
                 tracing::debug!(%error, %table, "a table was not analyzed; it will be tried again");
+            }
+            if is_routine {
+                rested_at = env.now() + (env.now().saturating_sub(began) * REST_FACTOR).min(PAUSE);
             }
         }
         analyzed.retain(|table, _| catalog.table(*table).is_some());
         drop(here);
         match later.is_empty() {
+            _ if is_resting => _ = env.timeout(rested_at.saturating_sub(env.now()), reported).await,
             true => reported.await,
             false => env.sleep(PAUSE / 4).await,
         }

@@ -14,14 +14,14 @@ pub(crate) struct Sample {
     input: Box<Operator>,
     /// Until the input has ended.
     sample: Option<statistics::Sample>,
-    batches: std::vec::IntoIter<Batch>,
+    batches: Box<statistics::SampleBatches>,
     held: usize,
 }
 
 impl Sample {
     pub fn new(input: Box<Operator>, types: &[DataType], seed: u64) -> Sample {
         let sample = Some(statistics::Sample::new(types, seed));
-        Sample { input, sample, batches: Vec::new().into_iter(), held: 0 }
+        Sample { input, sample, batches: Box::default(), held: 0 }
     }
 
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
@@ -37,7 +37,7 @@ impl Sample {
                 step @ (Step::Need(_) | Step::Spill) => return Ok(step),
                 Step::Done => {
                     let batches = self.sample.take().map(statistics::Sample::into_batches);
-                    self.batches = batches.unwrap_or_default().into_iter();
+                    *self.batches = batches.unwrap_or_default();
                 }
             }
         }

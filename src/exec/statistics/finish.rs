@@ -34,10 +34,8 @@ fn column(data_type: DataType, seen: &Seen, parts: Vec<Option<&[u8]>>, rows: u64
     let sampled = parts.len();
     let complete = sampled as u64 == rows;
     let any_long = parts.iter().flatten().any(|bytes| bytes.is_empty());
-    let mut values: Vec<&[u8]> = parts.into_iter().flatten().filter(|bytes| !bytes.is_empty()).collect();
-    values.sort_unstable();
     let present = rows.saturating_sub(seen.nulls) as f64;
-    let counted = counted(values);
+    let counted = counted(parts.into_iter().flatten().filter(|bytes| !bytes.is_empty()));
     // When every value in the sample is there more than once, hardly any is missing.
     let repeated = !counted.is_empty() && counted.iter().all(|(_, count)| *count > 1);
     let complete = (complete || repeated) && !any_long;
@@ -67,16 +65,13 @@ fn width(data_type: DataType, seen: &Seen, present: f64) -> f64 {
     }
 }
 
-/// Sorted values, each once.
-fn counted(values: Vec<&[u8]>) -> Vec<Counted<'_>> {
-    let mut counted: Vec<Counted<'_>> = Vec::new();
-    for value in values {
-        match counted.last_mut() {
-            Some((last, count)) if *last == value => *count += 1,
-            _ => counted.push((value, 1)),
-        }
-    }
-    counted
+/// The values in order, each once.
+fn counted<'a>(values: impl Iterator<Item = &'a [u8]>) -> Vec<Counted<'a>> {
+    // The values are scattered over the sample. With their first bytes at hand, few comparisons have to fetch them.
+    let head = |value: &[u8]| u64::from_be_bytes(std::array::from_fn(|at| value.get(at).copied().unwrap_or(0)));
+    let mut values = Vec::from_iter(values.map(|value| (head(value), value)));
+    values.sort_unstable();
+    values.chunk_by(|one, other| one == other).map(|equal| (equal[0].1, equal.len())).collect()
 }
 
 /// The most common values, and the others in order. When everything was seen and fits, all values are common.

@@ -15,5 +15,5 @@ mod sketch;
 #[cfg(test)]
 mod tests;
 
-pub use sample::Sample;
+pub use sample::{Sample, SampleBatches};
 pub use sketch::Sketch;

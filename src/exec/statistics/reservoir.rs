@@ -88,9 +88,14 @@ impl Reservoir {
 
     /// The sample: each row's priority and its values, as they were added.
     pub fn rows(&mut self) -> impl ExactSizeIterator<Item = (u64, Values<'_>)> {
+        self.rows_from(0)
+    }
+
+    /// The same without the rows before `first`.
+    pub fn rows_from(&mut self, first: usize) -> impl ExactSizeIterator<Item = (u64, Values<'_>)> {
         self.trim();
         let (rows, values) = (&self.rows, &self.values);
-        (0..rows.len()).map(move |row| {
+        (first..rows.len()).map(move |row| {
             let start = row.checked_sub(1).map_or(0, |before| rows[before].1);
             (rows[row].0, Values(&values[start..rows[row].1]))
         })

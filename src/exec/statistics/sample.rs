@@ -102,27 +102,8 @@ impl Sample {
     }
 
     /// What was seen, as batches.
-    pub fn into_batches(mut self) -> Vec<Batch> {
-        let types = Sample::batch_types(self.types.len());
-        let mut batches = vec![Batch::new(types.iter().copied())];
-        let mut push = |row: Vec<Value>| {
-            if batches.last().is_none_or(|batch| batch.rows >= BATCH_ROWS) {
-                batches.push(Batch::new(types.iter().copied()));
-            }
-            if let Some(batch) = batches.last_mut() {
-                batch.push_row(row);
-            }
-        };
-        for (priority, values) in self.kept.rows() {
-            let values = values.map(|value| value.map_or(Value::Null, Value::bytea));
-            push([Value::Int8(priority as i64), Value::Null].into_iter().chain(values).collect());
-        }
-        let counts = self.columns.iter().map(|seen| {
-            let parts = [&seen.nulls.to_le_bytes()[..], &seen.bytes.to_le_bytes()[..], seen.sketch.as_bytes()];
-            Value::bytea(parts.concat())
-        });
-        push([Value::Null, Value::Int8(self.rows as i64)].into_iter().chain(counts).collect());
-        batches
+    pub fn into_batches(self) -> SampleBatches {
+        SampleBatches { sample: Some(self), rows: 0 }
     }
 
     /// Adds what another core saw.
@@ -156,6 +137,38 @@ impl Sample {
             }
         }
         Ok(())
+    }
+}
+
+/// Makes the batches of a sample one at a time. Each value is an allocation, so all batches together would not fit the CPU's caches.
+#[derive(Default)]
+pub struct SampleBatches {
+    /// Until its counts are in a batch.
+    sample: Option<Sample>,
+    /// Those in earlier batches.
+    rows: usize,
+}
+
+impl Iterator for SampleBatches {
+    type Item = Batch;
+
+    fn next(&mut self) -> Option<Batch> {
+        let sample = self.sample.as_mut()?;
+        let mut batch = Batch::new(Sample::batch_types(sample.types.len()));
+        for (priority, values) in sample.kept.rows_from(self.rows).take(BATCH_ROWS) {
+            let values = values.map(|value| value.map_or(Value::Null, Value::bytea));
+            batch.push_row([Value::Int8(priority as i64), Value::Null].into_iter().chain(values));
+        }
+        self.rows += batch.rows;
+        if batch.rows < BATCH_ROWS {
+            let counts = sample.columns.iter().map(|seen| {
+                let parts = [&seen.nulls.to_le_bytes()[..], &seen.bytes.to_le_bytes()[..], seen.sketch.as_bytes()];
+                Value::bytea(parts.concat())
+            });
+            batch.push_row([Value::Null, Value::Int8(sample.rows as i64)].into_iter().chain(counts));
+            self.sample = None;
+        }
+        Some(batch)
     }
 }
 

@@ -58,7 +58,7 @@ fn of_two_cores(rows: i32) -> Sample {
             }
             own.add(&batch);
         }
-        own.into_batches().iter().for_each(|batch| merged.merge(batch).unwrap());
+        own.into_batches().for_each(|batch| merged.merge(&batch).unwrap());
     }
     merged
 }

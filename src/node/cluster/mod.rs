@@ -46,6 +46,8 @@ const KEEP_ALIVE: Duration = Duration::from_millis(400);
 const IDLE_MAX: Duration = Duration::from_millis(1500);
 /// Entries that a busy follower applies at once.
 const COMMIT_STRIDE: u64 = 32;
+/// About a hundred overlapping writes a second. With fewer, deferred appends would hardly be larger than others.
+const BUSY_OVERLAPS: u32 = 6;
 /// Bytes of entries that a group may keep in memory for replicas that lag, however little memory there is.
 const ENTRY_BYTES_MIN: usize = 2 << 20;
 /// Bytes of log that replicas keep before they let go of some.
@@ -198,6 +200,7 @@ impl Cluster {
             raft: Arc::new(raft::Options {
                 lease_reads: self.topology.settings.reads == Reads::Lease,
                 narrow_rounds: true,
+                busy_overlaps: Some(BUSY_OVERLAPS),
                 // Nobody reads from followers: they may hear later what is committed, and of more at once.
                 announce_commits: false,
                 commit_stride: COMMIT_STRIDE,

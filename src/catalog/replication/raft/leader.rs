@@ -11,6 +11,7 @@ use super::options::Broken;
 use super::progress::{Flow, Progress};
 use super::read::{Lease, Read, Reads};
 use super::refusal::Refusal;
+use super::spare::Deferral;
 use std::sync::Arc;
 
 /// See the module.
@@ -22,6 +23,7 @@ pub(super) struct Leader {
     pub noop: Index,
     reads: Reads,
     pub lease: Lease,
+    pub deferral: Deferral,
     transfer: Option<Transfer>,
     heartbeat_elapsed: u32,
     check_elapsed: u32,
@@ -46,6 +48,7 @@ impl Leader {
             noop: core.log.last().index.next(),
             reads: Reads::default(),
             lease: Lease::default(),
+            deferral: Deferral::default(),
             transfer: None,
             heartbeat_elapsed: 0,
             check_elapsed: 0,
@@ -88,6 +91,7 @@ impl Leader {
     /// One tick. False: it has not heard from a majority, and must step down.
     pub fn tick(&mut self, core: &mut Core) -> bool {
         self.lease.tick();
+        self.deferral.tick(core);
         core.log.release();
         self.peers.iter_mut().for_each(|peer| peer.is_probed = false);
         self.check_elapsed += 1;
@@ -182,9 +186,11 @@ impl Leader {
 
     /// Before duties are given out: sends what there is to send.
     pub fn flush(&mut self, core: &mut Core) {
+        let is_steady = self.transfer.is_none() && self.is_settled(core);
+        self.deferral.begin_flush(core, is_steady);
         for at in 0..self.peers.len() {
             let mut sent = false;
-            while self.send_append(core, at, false) {
+            while !self.deferral.defers(core, &self.peers[at]) && self.send_append(core, at, false) {
                 sent = true;
             }
             if self.announce && !sent {
@@ -235,6 +241,7 @@ impl Leader {
         }
         peer.heard();
         peer.accepted(last);
+        self.deferral.choose_spares(core, &mut self.peers);
         self.hand_over(core);
     }
 
@@ -301,6 +308,7 @@ impl Leader {
     /// Its last words: what is committed, and to the best follower that it may take over.
     pub fn resign(&mut self, core: &mut Core) {
         self.announce = true;
+        self.deferral.release(core);
         self.flush(core);
         let voters = self.peers.iter().filter(|peer| core.membership().is_voter(peer.id));
         if let Some(best) = voters.max_by_key(|peer| peer.matched) {

@@ -46,6 +46,7 @@ mod refusal;
 #[doc(hidden)]
 pub mod round_trip;
 mod show;
+mod spare;
 mod standing;
 mod wire;
 mod write;

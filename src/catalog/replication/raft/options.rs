@@ -21,6 +21,9 @@ pub struct Options {
     /// A round of reads asks only the majority that answered the last heartbeats first. If one of these fails, the reads wait for
     /// the next heartbeats or for [`super::Group::widen_round`]. A follower is probed for lost appends once a tick at most.
     pub narrow_rounds: bool,
+    /// A leader is busy if in about two ticks so many of its writes began before the previous one was committed. It then sends entries
+    /// at once only to a majority, and to the others at the next tick or [`super::Group::release_deferred_appends`].
+    pub busy_overlaps: Option<u32>,
     /// A group that had nothing to do for so long sleeps; 0: never.
     pub sleep_ticks: u32,
     /// Tell followers at once that entries are committed, and not with the next append or heartbeat.
@@ -71,6 +74,7 @@ impl Default for Options {
             check_quorum: true,
             lease_reads: false,
             narrow_rounds: false,
+            busy_overlaps: None,
             sleep_ticks: 10,
             announce_commits: true,
             commit_stride: 1,

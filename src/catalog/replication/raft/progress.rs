@@ -42,6 +42,8 @@ pub(super) struct Progress {
     pub is_quick: bool,
     /// Since the last tick, an append has followed its answer to a heartbeat.
     pub is_probed: bool,
+    /// The others have been a quicker majority without it (`spare.rs`).
+    pub is_spare: bool,
     window: Window,
 }
 
@@ -65,6 +67,7 @@ impl Progress {
             round: 0,
             is_quick: false,
             is_probed: false,
+            is_spare: false,
             window: Window::default(),
         }
     }

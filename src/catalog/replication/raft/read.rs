@@ -80,10 +80,11 @@ impl Group {
         }
     }
 
-    /// The next round of reads tells all followers what is committed.
+    /// The next round of reads tells all followers what is committed. They are read, so none is a spare for a while.
     pub fn widen_next_round(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.is_next_round_wide = true;
+            leader.deferral.pause();
         }
     }
 

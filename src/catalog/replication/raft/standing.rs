@@ -1,4 +1,4 @@
-//! What whoever changes the members needs to know of a group.
+//! How the members of a group stand, for whoever changes them or keeps them up to date.
 
 use super::entry::{Payload, ReplicaId, Term};
 use super::group::{Group, Role};
@@ -7,7 +7,7 @@ use super::progress::Progress;
 use std::sync::Arc;
 
 /// Entries that a replica may lack and still count as complete: under load there are always some on their way.
-const LACKING_MAX: u64 = 256;
+pub(super) const LACKING_MAX: u64 = 256;
 
 impl Group {
     /// The members, unless a change of them is under way.
@@ -51,6 +51,18 @@ impl Group {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         let lags = |peer: &&Progress| (peer.is_away && !self.core.asleep) || !self.is_complete(peer);
         leader.peers.iter().filter(lags).map(|peer| peer.id).collect()
+    }
+
+    /// Whether the last duties have left out appends that no commit needs ([`Options::busy_overlaps`](super::Options::busy_overlaps)).
+    pub fn has_deferred_appends(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.deferral.is_pending())
+    }
+
+    /// Has the next duties send those appends.
+    pub fn release_deferred_appends(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.deferral.release(&self.core);
+        }
     }
 
     fn is_complete(&self, peer: &Progress) -> bool {

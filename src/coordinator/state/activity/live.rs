@@ -103,6 +103,12 @@ impl Live {
         (counted > 0.0 || catalog.statistics(table).is_some()).then_some(counted.max(0.0))
     }
 
+    /// Whether a table has no statistics, or has doubled or halved since they were gathered.
+    pub fn is_unlike_statistics(&self, catalog: &Catalog, table: &Table) -> bool {
+        let counts = catalog.statistics(table).map(|found| found.rows).zip(self.rows(catalog, table));
+        counts.is_none_or(|(then, now)| now >= 2.0 * then || then >= 2.0 * now)
+    }
+
     /// Whether enough of a table has changed.
     pub fn is_due(&self, catalog: &Catalog, table: &Table) -> bool {
         let changed = self.changes(catalog, table).all() as f64;

@@ -6,13 +6,13 @@
 
 use super::{Inner, Replicas, Tables, propose::Proposer, record, replica::Replica, space::Unwritten};
 use crate::{
-    base::sqlstate::SqlState,
+    base::{ids::TabletId, sqlstate::SqlState},
     env::{Stage, TaskClass},
     replication::raft::{Duties, Event, Term, WriteNumber},
     storage::log::LogPosition,
     tablet::leader::LeaderJournal,
 };
-use std::{rc::Rc, time::Duration};
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
 
 /// What groups have said is sent after so many, also while more keep coming.
 const GROUPS_PER_PARCEL_MAX: u64 = 256;
@@ -20,6 +20,8 @@ const GROUPS_PER_PARCEL_MAX: u64 = 256;
 const PREPARE_AGAIN: Duration = Duration::from_millis(50);
 /// How long those who wait for a replica that led wait to hear from the next leader what became of their records.
 const OUTCOME_MAX: Duration = Duration::from_secs(1);
+/// How long appends wait that no commit needs. A commit waits so much longer when the follower that it relies on stalls.
+const DEFERRAL_MAX: Duration = Duration::from_millis(8);
 
 /// A write of a group that the log has and the device may not have yet.
 pub(super) struct Writing {
@@ -51,7 +53,7 @@ impl Replicas {
     }
 
     async fn drive(&self) {
-        let mut duties = Duties::default();
+        let (mut duties, deferring) = (Duties::default(), Rc::default());
         for round in 1u64.. {
             let next = self.0.queue.borrow_mut().pop_front();
             let Some(replica) = next else {
@@ -69,11 +71,34 @@ impl Replicas {
                 duties.clear();
                 replica.begin_reads();
             }
+            if replica.group.borrow().has_deferred_appends() {
+                self.release_later(&deferring, replica.tablet);
+            }
             if round.is_multiple_of(GROUPS_PER_PARCEL_MAX) {
                 self.send_parcels();
             }
             self.0.common.env.yield_if_needed().await;
         }
+    }
+
+    /// Has a group's deferred appends sent soon. All groups share a timer, so that a follower's core syncs theirs together.
+    fn release_later(&self, deferring: &Rc<RefCell<BTreeSet<TabletId>>>, tablet: TabletId) {
+        let has_timer = !deferring.borrow().is_empty();
+        deferring.borrow_mut().insert(tablet);
+        if has_timer {
+            return;
+        }
+        let (env, deferring) = (self.0.common.env.clone(), deferring.clone());
+        let replicas = super::WeakReplicas(Rc::downgrade(&self.0));
+        let releasing = async move {
+            env.sleep(DEFERRAL_MAX).await;
+            let Some(replicas) = replicas.upgrade() else { return };
+            for replica in deferring.take().into_iter().filter_map(|tablet| replicas.replica(tablet)) {
+                replica.group.borrow_mut().release_deferred_appends();
+                replicas.push(&replica);
+            }
+        };
+        self.0.common.env.spawn(TaskClass::Replication, releasing).detach();
     }
 
     /// One round of duties of a group.

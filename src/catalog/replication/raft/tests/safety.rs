@@ -24,6 +24,7 @@ fn plans() -> [(&'static str, Plan); 7] {
         commit_stride: 4,
         sleep_ticks: 3,
         narrow_rounds: true,
+        busy_overlaps: Some(0),
         ..Plan::new(3).options
     };
     let quiet = Plan { options: quiet, holds: true, spares: 1, membership_changes: 4, ..Plan::new(3) };
