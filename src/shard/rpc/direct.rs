@@ -1,18 +1,18 @@
 //! The calls of a transaction to an unreplicated tablet of its own core, without a request and a reply.
 //!
-//! Such a call is never sent again or elsewhere, so it can borrow its arguments. It makes the checks of [`Router::call`] and of the
-//! tablet's handler, and like them does nothing before it is polled.
+//! Such a call is never sent again or elsewhere, so it can borrow its arguments. It shares its checks with [`Router::call`] and the
+//! tablet's handler, and like them does nothing before it is polled. It leaves out only the read barrier, which such a tablet lacks.
 
 use super::{Router, calls::BufferWrites};
 use crate::{
     base::{
         boxed::Boxed,
+        features::Feature,
         ids::{TabletId, TransactionId},
         time::Timestamp,
     },
     error::Result,
     tablet::Tablet,
-    txn::ReadView,
 };
 
 /// One call to a tablet that this core serves for good.
@@ -31,14 +31,13 @@ impl<'a> DirectCall<'a> {
     }
 
     /// Makes this call.
-    pub fn buffer_writes(self, call: BufferWrites) -> Boxed<'a, Result<()>> {
+    pub fn buffer_writes(self, mut call: BufferWrites) -> Boxed<'a, Result<()>> {
         Box::pin(async move {
             let (router, tablet) = (self.router, &self.tablet);
-            let mut view = ReadView { transaction: Some(call.transaction), ..ReadView::at(call.snapshot) };
-            router.set_expected(&mut view, tablet.id);
-            let writer = tablet.begin_writer(call.transaction, call.statement, &view, call.lock_timeout)?;
-            tablet.transactions.check_plan(&call.tables).map_err(|failure| tablet.error(failure))?;
-            let written = tablet.transactions.write(&writer.using(&call.tables), call.writes, &call.tables.uses).await;
+            let may_expect = router.is_enabled(Feature::IntegrityChecks);
+            router.registry().mark_write(call.transaction, &mut call.expected, tablet.id, may_expect);
+            let writer = tablet.admit_writes(&call).map_err(|failure| tablet.error(failure))?;
+            let written = tablet.transactions.write(&writer, call.writes, &call.tables.uses).await;
             written.map(|()| router.note_open(call.transaction, tablet.id)).map_err(|failure| tablet.error(failure))
         })
     }

@@ -91,15 +91,18 @@ impl Registry {
         }
     }
 
+    /// Sets what a write expects. A fragment that writes to other tablets has set it by itself.
+    #[inline]
+    pub(super) fn mark_write(&self, id: TransactionId, expected: &mut Expected, tablet: TabletId, may_expect: bool) {
+        if may_expect && *expected == Expected::Nothing {
+            *expected = self.expected(id, [tablet]);
+        }
+    }
+
     /// Sets what a call to a tablet expects. `may_expect` is false while some node cannot read that.
     pub(super) fn mark(&self, request: &mut Request, tablet: TabletId, may_expect: bool) {
         let mark_read = |view: &mut ReadView| self.mark_view(view, [tablet], may_expect);
-        let mark_write = |transaction, expected: &mut Expected| {
-            // A fragment that writes to other tablets sets it by itself.
-            if may_expect && *expected == Expected::Nothing {
-                *expected = self.expected(transaction, [tablet]);
-            }
-        };
+        let mark_write = |id, expected: &mut Expected| self.mark_write(id, expected, tablet, may_expect);
         match request {
             Request::Tablet(request) => match request {
                 TabletRequest::BufferWrites(call) => mark_write(call.transaction, &mut call.expected),

@@ -52,15 +52,22 @@ impl Tablet {
         self.try_start(request).unwrap_or_else(|failure| Started::Done(Err(self.error(failure))))
     }
 
+    /// The checks of [`calls::BufferWrites`], routed or direct. Registers its statement.
+    #[inline]
+    pub(crate) fn admit_writes(&self, call: &calls::BufferWrites) -> Result<Writer, Failure> {
+        let transactions = &self.transactions;
+        transactions.check_expected(call.transaction, call.expected)?;
+        let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
+        transactions.check_plan(&call.tables).map(|()| writer.using(&call.tables))
+    }
+
     fn try_start(&self, request: TabletRequest) -> Result<Started, Failure> {
         let transactions = &self.transactions;
         let done = |reply| Started::Done(Ok(reply));
         let checked = |writer: Writer, tables: &_| transactions.check_plan(tables).map(|()| writer.using(tables));
         Ok(match request {
             TabletRequest::BufferWrites(call) => {
-                transactions.check_expected(call.transaction, call.expected)?;
-                let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
-                Started::Writing((checked(writer, &call.tables)?, call.snapshot), call.writes, call.tables.uses)
+                Started::Writing((self.admit_writes(&call)?, call.snapshot), call.writes, call.tables.uses)
             }
             TabletRequest::TryWrites(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;

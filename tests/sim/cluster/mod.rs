@@ -54,6 +54,8 @@ mod index_keyspace_tests;
 #[cfg(test)]
 mod index_rebuild_tests;
 #[cfg(test)]
+mod insert_cost_tests;
+#[cfg(test)]
 mod job_tests;
 #[cfg(test)]
 mod key_value_tests;
@@ -97,6 +99,8 @@ mod outage_tests;
 #[cfg(test)]
 mod outcome_tests;
 #[cfg(test)]
+mod own_core_tests;
+#[cfg(test)]
 mod own_entry_tests;
 #[cfg(test)]
 mod page_tests;
@@ -111,6 +115,8 @@ mod pipeline_tests;
 mod plan;
 #[cfg(test)]
 mod plan_cache_tests;
+#[cfg(test)]
+mod prefix_change_tests;
 #[cfg(test)]
 mod probe_tests;
 #[cfg(test)]

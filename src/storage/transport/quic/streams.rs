@@ -110,7 +110,7 @@ impl Streams {
             self.metrics.sent_bytes.add(batch.len() as u64);
             if send.write_all_chunks(&mut [batch]).await.is_err() {
                 // The readers will notice, when they have taken what still came.
-                return self.connection.close(code(Code::Protocol), b"a stream was stopped");
+                return self.close("a stream was stopped");
             }
         }
         if !out.is_closed() && send.finish().is_ok() {
@@ -143,7 +143,7 @@ impl Streams {
                 }
                 Ok(None) => return self.reader_ended("the peer has said all it had to say"),
                 Err(error) => {
-                    self.connection.close(code(Code::Protocol), b"a stream was reset");
+                    self.close("a stream was reset");
                     return self.reader_ended(error);
                 }
             }
@@ -170,10 +170,17 @@ impl Streams {
         }
     }
 
+    /// Closes the connection for a fault of the peer, unless it has ended: quinn would replace the reason of that end.
+    fn close(&self, fault: &str) {
+        if self.connection.close_reason().is_none() {
+            self.connection.close(code(Code::Protocol), fault.as_bytes());
+        }
+    }
+
     fn broken(&self, violation: &Violation) {
         self.metrics.violations.increment();
         tracing::warn!(node = %self.conversation.peer(), "closed a connection: the peer sent {}", violation.0);
-        self.connection.close(code(Code::Protocol), violation.0.as_bytes());
+        self.close(&violation.0);
         self.conversation.close(&failure::lost(self.conversation.peer(), &violation.0));
     }
 }

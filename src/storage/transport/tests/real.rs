@@ -258,6 +258,25 @@ fn a_half_open_connection_is_noticed() {
     });
 }
 
+#[test]
+fn a_lost_connection_keeps_its_reason() {
+    let cluster = Cluster::new("main");
+    let (two_credentials, credentials) = (cluster.credentials("node2"), cluster.credentials("node1"));
+    glommio::block_on(move |env| async move {
+        let two = Node::open(&env, 2, "127.0.0.1:0", |options| options.credentials = Some(two_credentials)).await;
+        let one = Node::open(&env, 1, "127.0.0.1:0", |options| options.credentials = Some(credentials)).await;
+        one.know(2, two.transport.local_addr().unwrap());
+        let closes = async {
+            assert_eq!(one.call(2, "echo").await.unwrap(), "echo");
+            // Without ending the streams first.
+            two.transport.0.carrier.close(&two.transport.0).await;
+        };
+        let lost = futures_lite::future::zip(one.call(2, "never"), closes).await.0.unwrap_err();
+        assert!(lost.message().ends_with("the peer closed it: the node is being stopped"), "{lost}");
+        one.transport.close().await;
+    });
+}
+
 /// Nobody listens there: what waits is bounded, fails with the attempt, and was not done.
 #[test]
 fn nothing_piles_up_for_a_peer_that_is_not_there() {
