@@ -97,6 +97,8 @@ features! {
     AutoPartitioning = 28, "auto_partitioning";
     /// The timestamp oracle reads the clocks of all members when its epochs are too far ahead of the wall clock.
     ClockPolls = 29, "clock_polls";
+    /// A row program changes all rows whose primary keys begin with given values.
+    PrefixChanges = 30, "prefix_changes";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

@@ -1,4 +1,4 @@
-//! Runs consecutive statements of a transaction, each of which reads, locks or changes one row, with one call per core.
+//! Runs consecutive statements of a transaction, each of which reads, locks or changes rows by key, with one call per core.
 //!
 //! A batch keeps the longest prefix of statements that have succeeded, and undoes the others by their numbers. Those run singly
 //! later, and only then report errors or tell that they change no row. No batch commits.
@@ -11,8 +11,10 @@
 //!   on one tablet waits at all.
 //! - Under READ COMMITTED a read must see all that earlier statements have seen, and all that the previous holders of their locks
 //!   have committed. `Members::add_read` ends the batch before a read for which that could fail.
+//! - A change by a prefix of the key also reads rows that it does not lock. So it joins only under READ COMMITTED, and only if all
+//!   earlier statements are on its tablet, where it reads the latest rows after them.
 
-use super::one_row::writes_of;
+use super::{by_prefix, one_row::writes_of};
 use crate::{
     base::{boxed::boxed, features::Feature, ids::TabletId, join::join_all, value::Value},
     catalog::Table,
@@ -66,6 +68,7 @@ enum Kind {
     LockedRead,
     Insert,
     Change,
+    ChangePrefix,
 }
 
 /// A statement of a batch.
@@ -96,7 +99,7 @@ fn change_of(program: &Program) -> Option<&ChangeProgram> {
     let change: &ChangeProgram = match program {
         Program::Change(change) => change,
         Program::Read(read) => read.lock.as_ref()?,
-        Program::Insert(_) => return None,
+        Program::Insert(_) | Program::ChangePrefix(_) => return None,
     };
     (change.is_plain && !change.change.may_spread).then_some(change)
 }
@@ -106,6 +109,7 @@ fn table_of(statement: &Statement) -> Option<&Table> {
     let table: &Table = match statement.program.as_ref()? {
         Program::Insert(insert) if insert.is_plain => &insert.table,
         Program::Read(read) if read.plain_key().is_some() => &read.chain.source.table,
+        Program::ChangePrefix(program) => &program.change.table,
         other => &change_of(other)?.change.table,
     };
     (!table.id.is_temporary()).then_some(table)
@@ -173,7 +177,7 @@ pub async fn run_batch<'a>(
 
 impl Member<'_> {
     fn locks(&self) -> bool {
-        matches!(self.kind, Kind::Insert | Kind::Change)
+        matches!(self.kind, Kind::Insert | Kind::Change | Kind::ChangePrefix)
     }
 }
 
@@ -215,6 +219,14 @@ impl<'a> Members<'a> {
             Program::Read(program) if is_read => {
                 let row = program.plain_key()?.locate(Arguments::of(&context.parameters), keyspace)?;
                 self.add_read(execution.connection, table, row)
+            }
+            Program::ChangePrefix(program) => {
+                // Its values might call for another plan.
+                (self.is_read_committed && !statement.wants_values()).then_some(())?;
+                let (tablet, step) = by_prefix::bind(execution.connection, program, context)?;
+                self.list.iter().all(|member| member.tablet == tablet).then_some(())?;
+                self.push(Kind::ChangePrefix, table, (tablet, Vec::new()), Some(BatchAction::ChangePrefix(step)));
+                Some(())
             }
             // The snapshot of the later statements follows the lock.
             Program::Read(_) if !self.is_read_committed => None,
@@ -331,15 +343,20 @@ impl<'a> Members<'a> {
         let (catalog, mut results) = (execution.connection.catalog(), Vec::with_capacity(self.list.len()));
         let mut last_written = None;
         for member in self.list {
-            execution.count_op(&catalog, member.table, &member.key);
+            let has_locked = if let Some(BatchResult::ChangedRows(changed)) = &member.result {
+                changed.count > 0
+            } else {
+                execution.count_op(&catalog, member.table, &member.key);
+                member.locks()
+            };
             let (open, tablet) = (execution.transaction(), member.tablet);
-            if member.locks() && last_written.replace(tablet) != Some(tablet) {
+            if has_locked && last_written.replace(tablet) != Some(tablet) {
                 open.add_participants([tablet]);
             }
             match member.kind {
                 Kind::Read if !self.is_read_committed => open.note_read(tablet, member.key),
                 Kind::Change => open.note_undoable_read(tablet, || Reread::Key(member.key)),
-                Kind::Read | Kind::LockedRead | Kind::Insert => {}
+                Kind::Read | Kind::LockedRead | Kind::Insert | Kind::ChangePrefix => {}
             }
             let inserted = (member.kind == Kind::Insert).then_some(BatchResult::Changed(member.returned));
             results.extend(inserted.or(member.result));
@@ -349,7 +366,7 @@ impl<'a> Members<'a> {
 }
 
 /// Discards the writes and locks of the statements from `first` on, also of a call that is still on its way.
-async fn undo(execution: &mut Execution<'_>, first: u32, tablets: BTreeSet<TabletId>) -> Result<()> {
+pub(super) async fn undo(execution: &mut Execution<'_>, first: u32, tablets: BTreeSet<TabletId>) -> Result<()> {
     let open = execution.transaction();
     let (transaction, last) = (open.id(), open.statement());
     let connection = &*execution.connection;

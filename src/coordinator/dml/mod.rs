@@ -2,10 +2,11 @@
 //!
 //! [`pipeline`] can make any change of a transactional table. `insert`, `modify` and `copy` are shorter paths for changes
 //! that involve no stored SQL and no other table, and `multi` writes multi-leader tables. `one_row` and `by_key` run the row
-//! programs of statements that change a single row.
+//! programs of statements that change a single row, and `by_prefix` those for a few adjacent rows.
 
 pub mod batch;
 mod by_key;
+mod by_prefix;
 pub mod copy;
 mod copy_errors;
 pub mod copy_lock;
@@ -18,6 +19,7 @@ mod one_row;
 mod parents;
 mod pipeline;
 
+pub use by_prefix::changed_rows;
 pub use one_row::{changed_one, writes_to_hold};
 pub use pipeline::{
     Reference,
@@ -64,6 +66,12 @@ pub async fn run_statement(
             Applied::Unchanged => return Ok((0, Kept::default())),
             Applied::GaveUp => restart_command(execution),
         },
+        Some(Program::ChangePrefix(program)) => {
+            match boxed(by_prefix::run_by_prefix(execution, (statement, program), context)).await? {
+                Some(changed) => return Ok(changed),
+                None => restart_command(execution),
+            }
+        }
         _ => {}
     }
     if reads_latest(execution) && !matches!(statement.body, Body::Insert(_)) {

@@ -29,6 +29,9 @@ use std::{
 /// Longer rows and results take the general plan, which accounts for their memory and yields.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
 
+/// The most rows that a change by a prefix of the key reads.
+pub const PREFIX_ROWS_MAX: usize = 64;
+
 /// A longer row is changed in a fiber, whatever the expressions are.
 const BRIEF_ROW_BYTES_MAX: usize = 4 << 10;
 

@@ -38,6 +38,9 @@ const HEAVY_MESSAGE: u32 = 8;
 /// How long a statement may go on for a client that has ended its half of the connection. A client that is gone cannot be
 /// told from one that only has nothing more to say and waits for the answers (a script piped into `nc`).
 const HALF_CLOSED_TIME_MAX: Duration = Duration::from_secs(1);
+/// How long the answers of a transaction block wait for a later statement of their pipeline. That covers a call to another core or
+/// node, and saves a write and a wake-up of the client.
+const HOLD_TIME: Duration = Duration::from_millis(5);
 /// How long a long message waits for memory that others have.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a client may send nothing in the middle of a long message, of which it holds the memory.
@@ -380,7 +383,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Lets the session work. When that takes a while, a whole answer that is buffered is sent meanwhile (the answer of a
-    /// pipelined statement thus never waits for the next statement, and still costs no write of its own when that is
+    /// pipelined statement thus waits at most [`HOLD_TIME`] for the next one, and still costs no write of its own when that is
     /// quick), and the client is watched: when it is gone the work is given up. Nothing of an earlier message may be
     /// needed any more. The work stays where its caller has it: it may have room for a whole statement, and is begun several
     /// times for each.
@@ -396,7 +399,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             return Ok(done);
         }
         let (mut gone, mut was_just_polled) = (false, true);
+        let mut held = self.output.hold().then(|| Box::pin(watcher.sleep(HOLD_TIME)));
         let done = poll_fn(|context| {
+            if held.take_if(|timer| timer.as_mut().poll(context).is_ready()).is_some() {
+                self.output.hurry();
+            }
             // First the client: what it makes of the watcher is for the work to see.
             let has_news = gone
                 || self.poll_client(watcher, context).unwrap_or_else(|_| {
@@ -415,7 +422,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if gone {
             return Err(Failure::Gone);
         }
-        if self.output.has_answer() {
+        if self.output.is_urgent() {
             self.flush().await?;
         }
         Ok(done)
@@ -426,7 +433,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     fn poll_client<W: Watcher + 'static>(&mut self, watcher: &W, context: &mut Context<'_>) -> io::Result<bool> {
         let mut took_notices = false;
         // Notices stay with the session while the client does not read, which pauses their statement.
-        while !self.output.has_answer() || self.output.poll_flush(&mut self.stream, context)?.is_ready() {
+        while !self.output.is_urgent() || self.output.poll_flush(&mut self.stream, context)?.is_ready() {
             let notices = watcher.take_due_notices();
             if notices.is_empty() {
                 break;

@@ -29,14 +29,22 @@ pub const FLUSH_BYTES: usize = 64 << 10;
 /// A buffer that grew beyond this for one large row is given back after the flush.
 const KEEP_BYTES: usize = 2 * FLUSH_BYTES;
 
+/// The status of an open transaction block. Each other status has a bit that it lacks.
+const IN_BLOCK: u8 = b'T';
+const URGENT: u8 = u8::MAX;
+/// The most waits that an answer is held for.
+const HOLDS_MAX: u8 = 4;
+
 /// What the client has not been sent yet.
 #[derive(Default)]
 pub struct Output {
     bytes: Vec<u8>,
     /// How many of `bytes` are sent.
     sent: usize,
-    /// Whether a whole answer (up to ReadyForQuery) or an early notice is in `bytes`: its client may already be waiting for it.
-    answered: bool,
+    /// The bitwise OR of the statuses of all whole answers (up to ReadyForQuery) in `bytes`, or [`URGENT`].
+    statuses: u8,
+    /// How many waits of later statements they have been held for.
+    holds: u8,
 }
 
 impl Output {
@@ -45,9 +53,29 @@ impl Output {
         self.bytes.len() >= FLUSH_BYTES
     }
 
-    /// Whether somebody may be waiting for what is buffered.
-    pub fn has_answer(&self) -> bool {
-        self.answered
+    /// Whether an answer or a notice is buffered that must not wait for the running statement.
+    pub fn is_urgent(&self) -> bool {
+        self.statuses & !IN_BLOCK != 0
+    }
+
+    /// Precedes a wait of the running statement. True if answers are held meanwhile, until [`Output::hurry`]. Only those from within a
+    /// transaction block are: a client that has sent further statements of the block mostly waits for all of them.
+    pub fn hold(&mut self) -> bool {
+        if self.statuses != IN_BLOCK {
+            return false;
+        }
+        self.holds += 1;
+        if self.holds > HOLDS_MAX {
+            self.hurry();
+        }
+        !self.is_urgent()
+    }
+
+    /// Makes what is buffered urgent.
+    pub fn hurry(&mut self) {
+        if !self.bytes.is_empty() {
+            self.statuses = URGENT;
+        }
     }
 
     /// Sends everything, waiting for the client to read.
@@ -72,7 +100,7 @@ impl Output {
         }
         ready!(Pin::new(stream).poll_flush(context))?;
         self.bytes.clear();
-        (self.sent, self.answered) = (0, false);
+        (self.sent, self.statuses, self.holds) = (0, 0, 0);
         if self.bytes.capacity() > KEEP_BYTES {
             self.bytes = Vec::new();
         }
@@ -171,7 +199,7 @@ impl Output {
     /// `status`: `I` idle, `T` in a transaction, `E` in a failed one.
     pub fn ready_for_query(&mut self, status: u8) {
         self.bytes.extend_from_slice(&[b'Z', 0, 0, 0, 5, status]);
-        self.answered = true;
+        self.statuses |= status;
     }
 
     pub fn parse_complete(&mut self) {
@@ -268,7 +296,7 @@ impl Output {
     /// A NoticeResponse that is sent without waiting for the end of its statement.
     pub fn early_notice(&mut self, notice: &Notice) {
         self.notice(notice);
-        self.answered = true;
+        self.hurry();
     }
 
     fn report(&mut self, tag: u8, severity: &str, error: &Error) {

@@ -2,7 +2,10 @@
 //!
 //! The tablets are independent of each other. Each runs its statements in order, and rolls back the one at which it stops.
 
-use super::row_change::{KnownChanges, Run};
+use super::{
+    prefix_change,
+    row_change::{KnownChanges, Run},
+};
 use crate::{
     base::{boxed::boxed, join::join_all, time::Timestamp, write::Write},
     error::Result,
@@ -14,7 +17,7 @@ use crate::{
     },
     sql::program::change::{Action, Applied},
     tablet::{Tablet, TabletSet, confirm::Vouch, reads::REPLY_BYTES},
-    txn::{Failure, ReadView, RowChange, SchemaVersion, TableUses, Writer},
+    txn::{Broken, Failure, ReadView, RowChange, SchemaVersion, TableUses, Writer},
 };
 use std::time::Duration;
 
@@ -27,10 +30,13 @@ struct Part {
     /// The statement numbers of all its steps.
     statements: Vec<u32>,
     work: Vec<(TableUses, Work)>,
+    /// It is a [`BatchAction::ChangePrefix`] with a call of its own.
+    is_alone: bool,
 }
 
 enum Work {
     Change(Run),
+    ChangePrefix(Run),
     Insert(Vec<Write>),
     /// Consecutive reads of one table, which fetch their missing blocks together.
     Read {
@@ -42,8 +48,11 @@ enum Work {
 /// Starts [`ChangeBatch`]. It registers the transaction at once, so that calls take effect in their order.
 pub(super) fn start(tablets: &TabletSet, known: &KnownChanges, call: ChangeBatch) -> Handling<Response> {
     let mut running = Vec::with_capacity(call.parts.len());
+    let is_only_part = call.parts.len() == 1;
     for part in call.parts {
-        match Part::begin(tablets, known, part) {
+        let is_alone =
+            is_only_part && matches!(part.steps[..], [BatchStep { action: BatchAction::ChangePrefix(_), .. }]);
+        match Part::begin(tablets, known, part, is_alone) {
             // Nothing is done yet, so the router may try another replica.
             Err(error) if running.is_empty() => return Handling::Done(Err(error)),
             part => running.push(Box::pin(run(part.ok()))),
@@ -53,13 +62,14 @@ pub(super) fn start(tablets: &TabletSet, known: &KnownChanges, call: ChangeBatch
     Handling::pending(all, |outcomes| Response::Fragment(FragmentReply::ChangeBatch(outcomes)))
 }
 
-/// Fails only if the first statement has waited for a lock in vain. After any other error, the statement runs again by itself.
+/// Fails only if the first statement is alone, or has waited for a lock in vain. After any other error, the statement runs again by itself.
 async fn run(part: Option<Part>) -> Result<PartOutcome> {
     let Some(mut part) = part else { return Ok(PartOutcome::default()) };
     let mut results = Vec::with_capacity(part.statements.len());
     if let Err(failure) = part.run_steps(&mut results).await {
         let error = part.tablet.error(failure);
-        if results.is_empty() && part.caller.lock_timeout != Some(Duration::ZERO) && ends_wait(&error) {
+        let has_waited = results.is_empty() && part.caller.lock_timeout != Some(Duration::ZERO) && ends_wait(&error);
+        if has_waited || part.is_alone && (error.has_lost_leader() || part.tablet.recheck_lease().await.is_ok()) {
             return Err(error);
         }
     }
@@ -76,7 +86,7 @@ async fn run(part: Option<Part>) -> Result<PartOutcome> {
 }
 
 impl Part {
-    fn begin(tablets: &TabletSet, known: &KnownChanges, part: BatchPart) -> Result<Part> {
+    fn begin(tablets: &TabletSet, known: &KnownChanges, part: BatchPart, is_alone: bool) -> Result<Part> {
         let (tablet, caller) = (tablets.require(part.tablet)?, part.writer);
         let statements = Vec::from_iter(part.steps.iter().map(|step| step.statement));
         let begin = || tablet.begin_writer(caller.transaction, statements[0], &caller.view, Some(Duration::ZERO));
@@ -91,6 +101,11 @@ impl Part {
                     // The statement sends its program when it runs by itself.
                     Err(_) => break,
                 },
+                BatchAction::ChangePrefix(step) => match known.resolve(tablet.clone(), step) {
+                    Ok(run) => work.push((tables, Work::ChangePrefix(run))),
+                    Err(error) if is_alone => return Err(error),
+                    Err(_) => break,
+                },
                 BatchAction::Read(key) | BatchAction::ReadLatest(key) => match work.last_mut() {
                     Some((last, Work::Read { keys, snapshot })) if last.uses == tables.uses && *snapshot == at => {
                         keys.push(key)
@@ -99,7 +114,7 @@ impl Part {
                 },
             }
         }
-        Ok(Part { tablet, caller, writer, statements, work })
+        Ok(Part { tablet, caller, writer, statements, work, is_alone })
     }
 
     /// Adds the results of the first steps, as far as they succeed and fit in a reply.
@@ -135,6 +150,15 @@ impl Part {
                 }
                 (Work::Change(run), Some(writer)) => {
                     results.extend(self.change(&run, writer, &tables).await?.filter(&mut fits));
+                }
+                (Work::ChangePrefix(run), Some(writer)) => {
+                    // It must see what the previous holders of the earlier steps' locks have committed.
+                    let is_latest = (place > 0 || self.caller.is_latest)
+                        && !self.tablet.transactions.is_broken(Broken::ReadsBeforeLocks);
+                    let view = (self.view_at(place, &tables), is_latest);
+                    let changed =
+                        boxed(prefix_change::change(&self.tablet, &run, (writer, &tables.uses[..]), view)).await?;
+                    results.extend(changed.map(BatchResult::ChangedRows).filter(&mut fits));
                 }
                 (_, None) => {}
             }

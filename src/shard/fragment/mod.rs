@@ -19,6 +19,7 @@ pub mod moves;
 mod output;
 mod owner;
 mod position;
+pub mod prefix_change;
 pub mod probe;
 mod producer;
 pub mod ranges;

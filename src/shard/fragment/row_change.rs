@@ -120,6 +120,11 @@ impl Run {
     pub fn apply(&self, row: Option<&[u8]>, writes: &mut Vec<Write>) -> (Applied, Vec<Write>) {
         self.step().apply(row, writes)
     }
+
+    /// The same for a row with another key. The program must not write to other tablets.
+    pub fn apply_to(&self, (key, row): (&[u8], &[u8]), writes: &mut Vec<Write>) -> Applied {
+        Step { key, ..self.step() }.apply(Some(row), writes).0
+    }
 }
 
 impl Step<'_> {

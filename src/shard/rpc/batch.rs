@@ -43,6 +43,9 @@ pub enum BatchAction {
     /// Reads a user key at the snapshot.
     Read(Vec<u8>),
     ReadLatest(Vec<u8>),
+    /// Changes the rows whose user keys begin with the step's key. If it is the only step of its call, its error fails the call, and
+    /// the caller rolls the statement back. Needs the feature `prefix_changes`.
+    ChangePrefix(RowStep),
 }
 
 /// What a tablet has done with its part.
@@ -61,12 +64,21 @@ pub enum BatchResult {
     Changed(Vec<Value>),
     /// The stored row, if there is one.
     Row(Option<Vec<u8>>),
+    ChangedRows(ChangedRows),
+}
+
+/// The result of a change by a prefix of the key.
+#[derive(Debug, Default)]
+pub struct ChangedRows {
+    pub count: u32,
+    /// The values of RETURNING, row after row.
+    pub returned: Vec<Value>,
 }
 
 impl BatchAction {
     /// Whether it takes a lock.
     pub fn locks(&self) -> bool {
-        matches!(self, BatchAction::Change(_) | BatchAction::Insert(_))
+        matches!(self, BatchAction::Change(_) | BatchAction::ChangePrefix(_) | BatchAction::Insert(_))
     }
 }
 
@@ -74,7 +86,9 @@ impl BatchResult {
     /// The memory of its values.
     pub fn bytes(&self) -> usize {
         match self {
-            BatchResult::Changed(values) => values.iter().map(Value::heap_bytes).sum(),
+            BatchResult::Changed(values) | BatchResult::ChangedRows(ChangedRows { returned: values, .. }) => {
+                values.iter().map(Value::heap_bytes).sum()
+            }
             BatchResult::Row(row) => row.as_ref().map_or(0, Vec::len),
         }
     }

@@ -5,7 +5,7 @@ use super::{
     change::{Action, Code, CompiledChange, Results},
     is_plain, is_repeatable, only_draws,
     parent::Parent,
-    reads_clock,
+    prefix, reads_clock,
     scalar::{is_leaf, is_supported},
     write::{ChangeProgram, InsertProgram},
 };
@@ -33,7 +33,7 @@ use crate::{
         statement::{Body, MultiUse, Statement},
     },
 };
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 /// Parts of all expressions of a change together. It bounds the memory of those that a core keeps for other nodes.
 const PARTS_MAX: usize = 512;
@@ -50,14 +50,14 @@ pub(super) fn compile(statement: &Statement, catalog: &Catalog) -> Option<Progra
     match &statement.body {
         Body::Insert(plan) => insert(&plan.table, &plan.input, returned(&plan.table, &plan.returning)?, Vec::new()),
         Body::Update(plan) => {
-            let (scan, key) = lookup(&plan.input, &plan.input.input)?;
+            let (scan, key) = changed_rows(&plan.input, statement, catalog)?;
             let values = placed(plan.assignments.iter().map(|(_, value)| value), &scan.columns)?;
             let positions = plan.assignments.iter().map(|(position, _)| *position).collect();
-            by_key((scan, key), Action::Update { positions, values }, returned(&plan.table, &plan.returning)?, false)
+            by_key((scan, &key), Action::Update { positions, values }, returned(&plan.table, &plan.returning)?, false)
         }
         Body::Delete(plan) => {
-            let row = lookup(&plan.input, &plan.input.input)?;
-            by_key(row, Action::Delete, returned(&plan.table, &plan.returning)?, false)
+            let (scan, key) = changed_rows(&plan.input, statement, catalog)?;
+            by_key((scan, &key), Action::Delete, returned(&plan.table, &plan.returning)?, false)
         }
         Body::Write(plan) => of_pipeline(plan, catalog),
         _ => None,
@@ -138,6 +138,18 @@ fn below_projection(node: &Node) -> Option<(&Node, Option<&[Expr]>)> {
 fn lookup<'a>(gather: &'a Gather, fragment: &'a Node) -> Option<(&'a Scan, &'a [Expr])> {
     let (Node::Scan(scan), Targets::PartitionOf(key)) = (fragment, &gather.targets) else { return None };
     (scan.with_key && scan.index == IndexId::PRIMARY && scan.bounds.len() == key.len()).then_some((scan, &key[..]))
+}
+
+/// The scan of a plain UPDATE or DELETE, with its whole key or a prefix.
+fn changed_rows<'a>(
+    gather: &'a Gather,
+    statement: &Statement,
+    catalog: &Catalog,
+) -> Option<(&'a Scan, Cow<'a, [Expr]>)> {
+    match lookup(gather, &gather.input) {
+        Some((scan, key)) => Some((scan, Cow::Borrowed(key))),
+        None => prefix::scan_of(gather, statement.estimate.rows, catalog).map(|(scan, key)| (scan, Cow::Owned(key))),
+    }
 }
 
 fn is_scalar(expr: &Expr) -> bool {
@@ -268,10 +280,17 @@ fn finish(table: &Arc<Table>, mut code: Code, mut constants: Vec<Expr>, key: &[E
     constants.extend(placed(key, &[])?);
     let key: Vec<usize> =
         if code.inserts { table.key_positions().collect() } else { (arguments..constants.len()).collect() };
-    let format = KeyFormat::new(table, IndexId::PRIMARY).filter(|format| format.width() == key.len())?;
+    let format = KeyFormat::new(table, IndexId::PRIMARY)?;
+    let is_whole = format.width() == key.len();
     let change = Arc::new(CompiledChange::new(table.clone(), code));
     let is_plain = !constants.iter().any(is_volatile);
-    Some(Program::Change(Arc::new(ChangeProgram { change, is_plain, constants, arguments, key, format })))
+    let program = Arc::new(ChangeProgram { change, is_plain, constants, arguments, key, format });
+    if is_whole {
+        return Some(Program::Change(program));
+    }
+    // All rows get the same arguments, so none may be random.
+    (is_plain && !program.change.may_spread && !program.change.code.looks_first)
+        .then_some(Program::ChangePrefix(program))
 }
 
 /// Moves the parts that name no column to `arguments`, which follow the `width` columns of the row.

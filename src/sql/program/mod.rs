@@ -6,6 +6,7 @@
 mod compile_write;
 mod key;
 mod parent;
+mod prefix;
 pub mod read;
 mod simple;
 mod write;
@@ -38,6 +39,8 @@ pub enum Program {
     Read(Arc<ReadProgram>),
     Insert(Arc<InsertProgram>),
     Change(Arc<ChangeProgram>),
+    /// Its key has only the first columns of the primary key, and it changes all rows that have those values.
+    ChangePrefix(Arc<ChangeProgram>),
 }
 
 impl Program {
@@ -55,6 +58,7 @@ impl Program {
             Program::Read(read) => read.name(),
             Program::Insert(_) => "insert one row",
             Program::Change(change) => change.name(),
+            Program::ChangePrefix(_) => "change by key prefix",
         }
     }
 }

@@ -23,6 +23,10 @@ pub fn suits_all_values(statement: &Statement) -> bool {
     if statement.dependencies.is_empty() || statement.sensitivity.is_some() || !reads_only_tables(statement) {
         return false;
     }
+    if let Some(Program::ChangePrefix(program)) = &statement.program {
+        // For other values, an index on the columns of its filter may be better.
+        return program.change.code.filter.is_none();
+    }
     // Only the program of a point read may run subqueries.
     statement.program.is_some() && !matches!(statement.body, Body::PointRead(_))
         || scans(statement).iter().all(|scan| is_by_key(scan))

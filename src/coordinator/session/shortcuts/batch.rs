@@ -10,7 +10,7 @@ use crate::{
     coordinator::{
         dml::{
             batch::{BatchOutcome, run_batch},
-            changed_one,
+            changed_one, changed_rows,
         },
         execution::{
             Execution,
@@ -120,22 +120,23 @@ pub(super) async fn answer(
     values: &[Value],
     result: BatchResult,
 ) -> Result<Started> {
-    session.run = match result {
+    let (rows, batches) = match result {
         BatchResult::Row(row) => {
             let row = boxed(result_of_row(&mut session.execution(), statement, values, row)).await?;
-            few_rows(session, Some(row))?
+            session.run = few_rows(session, Some(row))?;
+            return Ok(Started::Rows(prepared.fields_of(statement)));
         }
-        BatchResult::Changed(returned) => {
-            let (is_change, (rows, batches)) = (statement.body.is_change(), changed_one(statement, returned));
-            let tag = Tag::counted(if is_change { statement.body.command() } else { "SELECT" }, rows);
-            if is_change {
-                session.finish_command().await?;
-                if statement.fields.is_empty() {
-                    return Ok(Started::Command(tag));
-                }
-            }
-            Run::Rows { batches, tag }
-        }
+        BatchResult::Changed(returned) => changed_one(statement, returned),
+        BatchResult::ChangedRows(changed) => changed_rows(statement, changed),
     };
+    let is_change = statement.body.is_change();
+    let tag = Tag::counted(if is_change { statement.body.command() } else { "SELECT" }, rows);
+    if is_change {
+        session.finish_command().await?;
+        if statement.fields.is_empty() {
+            return Ok(Started::Command(tag));
+        }
+    }
+    session.run = Run::Rows { batches, tag };
     Ok(Started::Rows(prepared.fields_of(statement)))
 }

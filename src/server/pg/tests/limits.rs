@@ -167,6 +167,19 @@ fn a_stopping_server_ends_all_sessions_that_wait() {
 }
 
 #[test]
+fn only_answers_within_a_block_are_held_and_only_briefly() {
+    let queries =
+        |texts: &[&str]| Vec::from_iter(texts.iter().flat_map(|it| message(b'Q', format!("{it}\0").as_bytes())));
+    let mut bench = Bench::started();
+    assert_eq!(bench.exchange(&queries(&["begin", "wait", "hang"])), b"");
+    bench.database.watch.now.set(Duration::from_millis(5));
+    assert_eq!(show(&bench.exchange(&[])), ["C BEGIN", "Z T", "C WAIT", "Z T"]);
+    for texts in [&["insert", "begin", "hang"][..], &["begin", "wait", "wait", "wait", "wait", "hang"]] {
+        assert_eq!(show(&Bench::started().exchange(&queries(texts))).len(), 2 * (texts.len() - 1), "{texts:?}");
+    }
+}
+
+#[test]
 fn the_answer_before_a_statement_that_waits_is_sent_meanwhile() {
     let mut bench = Bench::started();
     bench.client_room(0);

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     error::Result,
     rpc::{
-        batch::{BatchAction, BatchPart, BatchResult, BatchStep, PartOutcome},
+        batch::{BatchAction, BatchPart, BatchResult, BatchStep, ChangedRows, PartOutcome},
         row_change::{ChangeRef, RowStep, RowWriter, StepOutcome},
     },
     sql::program::change::{Action, Applied, Code, CompiledChange, Results},
@@ -21,6 +21,7 @@ const WHOLE: u8 = 2;
 record!(RowStep { change, key, arguments });
 record!(BatchPart { tablet, writer, steps });
 record!(BatchStep { statement, tables, action });
+record!(ChangedRows { count, returned });
 record!(PartOutcome { results, is_settled });
 record!(RowWriter { transaction, view, tables, lock_timeout, may_move, follower, is_latest });
 record!(StepOutcome { applied, remote, moved, row });
@@ -39,11 +40,13 @@ choice!(BatchAction, "statement of a batch":
     2 Insert(writes),
     3 Read(key),
     4 ReadLatest(key),
+    5 ChangePrefix(step),
 );
 
 choice!(BatchResult, "result in a batch":
     1 Changed(returned),
     2 Row(row),
+    3 ChangedRows(rows),
 );
 
 choice!(Applied, "result of a row program":

@@ -27,7 +27,7 @@ use crate::{
     error::{Effect, NotOwner, Result},
     rpc::{
         FragmentRequest, Heartbeat, Modify, ModifyKind, Reread, ScratchStatistics, Status, Stop,
-        batch::{BatchAction, BatchPart, BatchResult, BatchStep, PartOutcome},
+        batch::{BatchAction, BatchPart, BatchResult, BatchStep, ChangedRows, PartOutcome},
         calls::{CommitResult, Epoch, LockReport, Lookup, Notification, SequenceRun},
         codec::{
             Form, Reader, Writer,
@@ -100,9 +100,10 @@ enumeration!(LoadStep { 1 More, 2 Ready, 3 Keep });
 message!(RowStep { 1 change, 2 key, 3 arguments });
 message!(BatchPart { 1 tablet, 2 writer, 3 steps });
 message!(BatchStep { 1 statement, 2 tables, 3 action });
-oneof!(BatchAction { 1 Change(step), 2 Insert(writes), 3 Read(key), 4 ReadLatest(key) });
+oneof!(BatchAction { 1 Change(step), 2 Insert(writes), 3 Read(key), 4 ReadLatest(key), 5 ChangePrefix(step) });
 message!(PartOutcome { 1 results, 2 is_settled });
-oneof!(BatchResult { 1 Changed(returned), 2 Row(row) });
+oneof!(BatchResult { 1 Changed(returned), 2 Row(row), 3 ChangedRows(rows) });
+message!(ChangedRows { 1 count, 2 returned });
 message!(RowWriter { 1 transaction, 2 view, 3 tables, 4 lock_timeout, 5 may_move, 6 follower, 7 is_latest });
 message!(StepOutcome { 1 applied, 2 remote, 3 moved, 4 row });
 oneof!(Applied { 1 Changed(returned), 2 Unchanged, 3 GaveUp });
