@@ -15,13 +15,24 @@ use std::time::Duration;
 
 /// The first column for the first of these keys, each read in a transaction of its own; `None` if the first read has to go through a portal.
 async fn answer_run(session: &mut Session, name: &str, keys: &[i32]) -> Result<Option<Vec<Option<i64>>>> {
+    run_of(session, name, keys, true).await
+}
+
+/// The same, or for reads that share a Sync.
+pub(super) async fn run_of(
+    session: &mut Session,
+    name: &str,
+    keys: &[i32],
+    syncs_each: bool,
+) -> Result<Option<Vec<Option<i64>>>> {
     let first = session.statement(name).await?;
     let mut run = PointReads(session);
     if !run.begin(&first) {
         return Ok(None);
     }
+    let is_open = syncs_each || run.share_snapshot();
     let add = |key: &i32| run.statement(name).and_then(|prepared| run.add(prepared, &[Value::Int4(*key)]));
-    if keys.iter().map_while(add).count() > 0 && !run.try_read() {
+    if is_open && keys.iter().map_while(add).count() > 0 && !run.try_read() {
         run.read().await;
     }
     let next = || Some(run.answer()?.row.map(|row| row?.column(0).value(0).as_integer()));
@@ -88,6 +99,35 @@ fn a_run_answers_all_its_reads_and_obeys_the_statement_timeout() {
         }
         let error = answer_run(&mut session, "read", &keys).await.unwrap_err();
         assert_eq!(error.state(), SqlState::QUERY_CANCELED);
+    });
+}
+
+#[test]
+fn reads_that_share_a_sync_need_no_oracle_and_pause_while_they_fail() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let fill = "INSERT INTO r SELECT g, -g FROM generate_series(0, 31) g";
+        let long = "INSERT INTO r VALUES (99, 0, repeat('x', 300000))";
+        meter.setup(&["CREATE TABLE r (k INT PRIMARY KEY, v INT, note TEXT)", fill, long, "ANALYZE"]).await;
+        let (mut session, keys) = (meter.session(0, 0), Vec::from_iter(0..34));
+        // Finds the leaders.
+        meter.statements(&mut session, 32, |key| format!("SELECT v FROM r WHERE k = {key}")).await;
+        session.prepare("read", "SELECT v FROM r WHERE k = $1", &[]).await.unwrap();
+        let mut runs = async |keys: &[i32], expected: Option<Vec<Option<i64>>>| {
+            for _ in 0..30 {
+                assert_eq!(run_of(&mut session, "read", keys, false).await.unwrap(), expected);
+            }
+        };
+        let rows = Vec::from_iter((0..34_i64).map(|key| (key < 32).then_some(-key)));
+        let cost = meter.measure(30, runs(&keys, Some(rows))).await;
+        assert!(cost.oracle_calls < 0.1 && cost.hops() < 2.5 && cost.control_messages < 6.0, "{cost:?}");
+        // No batch returns the long row.
+        let cost = meter.measure(30, runs(&[&keys[..], &[99]].concat(), None)).await;
+        assert!(cost.hops() < 0.6, "{cost:?}");
+        let mut answers = None;
+        for _ in 0..30 {
+            answers = run_of(&mut session, "read", &[1, 2], false).await.unwrap();
+        }
+        assert_eq!(answers, Some(vec![Some(-1), Some(-2)]));
     });
 }
 

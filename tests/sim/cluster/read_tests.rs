@@ -4,7 +4,7 @@ use super::{
     commit_tests::seeds,
     cost::{Cost, Meter, Shape, with_meter},
     machines::Door,
-    pipeline_tests::{pipeline, pipeline_of},
+    pipeline_tests::{pipeline, pipeline_of, run_of},
     statement_tests::ask,
     tests::{adjust_raft, key_in, plan, with_machines_of},
     workload::number,
@@ -103,6 +103,8 @@ enum Reader {
     Pipeline,
     /// The same through portals, as if the reads had expressions.
     Portals,
+    /// Reads by key that share a Sync.
+    Together,
     Queries,
     Closed,
     /// A pipeline under READ COMMITTED, every other time after a write.
@@ -117,6 +119,7 @@ impl Reader {
         Reader::Short,
         Reader::Pipeline,
         Reader::Portals,
+        Reader::Together,
         Reader::Queries,
         Reader::Closed,
         Reader::Committed,
@@ -130,7 +133,9 @@ impl Reader {
         for (name, text) in TWIN_QUERIES.iter().filter(|_| matches!(self, Reader::Queries)) {
             session.prepare(name, text, &[]).await?;
         }
-        if let Reader::Closed = self {
+        if let Reader::Together = self {
+            session.prepare("twin", "SELECT v FROM twins WHERE k = $1", &[]).await?;
+        } else if let Reader::Closed = self {
             let settings =
                 format!("SET distdb.read_from = closed; SET distdb.max_staleness = {}", STALENESS.as_millis());
             run_script(&mut session, &settings).await?;
@@ -169,6 +174,14 @@ impl Reader {
             Reader::Committed => return Reader::read_committed(session, key, told).await,
             Reader::Scan => ("SELECT v FROM twins".into(), Duration::ZERO),
             Reader::Short => ("SELECT v FROM twins ORDER BY k LIMIT 20".into(), Duration::ZERO),
+            Reader::Together => {
+                let least = told.twins_before(Duration::ZERO);
+                let Some(rows) = run_of(session, "twin", &Vec::from_iter(0..ROWS), false).await? else { return Ok(()) };
+                let seen = Vec::from_iter(rows.into_iter().flatten());
+                told.require(seen == [seen[0]; ROWS as usize], "a read is torn", &seen);
+                told.require(seen[0] >= least, "a read is stale", &seen);
+                return Ok(());
+            }
             Reader::Queries => {
                 let (least, syncs_each) = (told.twins_before(Duration::ZERO), key % 2 == 0);
                 let reads = ["short", "join", "long", "short", "join"].map(|name| (name, key));
@@ -353,8 +366,9 @@ fn a_node_that_ignores_its_peers_is_found_out() {
 }
 
 #[test]
-fn a_join_of_newer_rows_is_found_out() {
+fn a_join_or_a_pipeline_of_newer_rows_is_found_out() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::IgnoresNewerRows);
+    check_control(adjust, &[Reader::Together], Trouble::Faults, "a read is torn");
     check_control(adjust, &[Reader::Join], Trouble::Faults, "a read is torn");
 }
 

@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - Either each read is a whole transaction, or all of them together are one. Then they read one snapshot, and all or none get an
-//!   answer, because no later statement could read at that snapshot.
+//!   answer, because no later statement could read at that snapshot. In a cluster it is taken without the timestamp oracle, and is
+//!   current if no row has changed after it (`kv/reads.rs`).
 //! - Each read has a plan that is valid for the session and the current catalog, so the session has the privileges for it.
 //! - Every row is read after the client has sent its statement, and none shows an older state than the one before it. So the rows of
 //!   a batch end with the first that does not predate it (`kv/reads.rs`).
@@ -49,6 +50,8 @@ use std::{rc::Rc, time::Duration};
 
 /// Rows of more bytes are charged to the core's budget, and their buffers are not kept for the next run.
 const UNCHARGED_BYTES: usize = 4 << 10;
+/// The most transactions that take the general path after one without the oracle has got no answer.
+const PAUSE_MAX: u32 = 64;
 
 /// The state of a run. Its buffers last from one run to the next.
 #[derive(Default)]
@@ -57,6 +60,12 @@ pub struct ReadRun {
     permit: Option<ReadPermit>,
     /// Present if the reads are one transaction.
     shared: Option<Snapshot>,
+    /// That snapshot may lack what other nodes have acknowledged.
+    may_lag: bool,
+    /// How many such transactions are still to take the general path, and the length of the next pause. It doubles while they keep
+    /// failing, which bounds the rows that are read twice.
+    pause: u32,
+    next_pause: u32,
     statements: Vec<(Rc<Prepared>, TableUse)>,
     keys: Vec<(TabletId, Vec<u8>)>,
     /// The stored rows of the first reads, and their total length.
@@ -158,12 +167,17 @@ impl PointReads<'_> {
         reads.permit.is_some()
     }
 
-    /// Makes the reads of the run one transaction, of which the caller must add all. False if its snapshot would need the timestamp
-    /// oracle.
+    /// Makes the reads of the run one transaction, of which the caller must add all. False if the last ones have failed for lack
+    /// of the timestamp oracle.
     pub fn share_snapshot(&mut self) -> bool {
         let (shard, run) = (&self.0.connection.core.shard, &mut self.0.reads);
-        run.shared = shard.control().is_clock_current().then(|| shard.begin_snapshot());
-        run.shared.is_some()
+        run.may_lag = !shard.control().is_clock_current();
+        if run.may_lag && run.pause > 0 {
+            run.pause -= 1;
+            return false;
+        }
+        run.shared = Some(shard.begin_snapshot());
+        true
     }
 
     /// The prepared statement of this name, if it has a plan and the run has room for another read.
@@ -207,6 +221,9 @@ impl PointReads<'_> {
         if let Err(error) = self.0.begin_running() {
             self.0.reads.rows.push(Err(error));
             return true;
+        } else if self.0.reads.may_lag {
+            // Only a batch tells when its rows have changed.
+            return false;
         }
         let (connection, run) = (&self.0.connection, &mut self.0.reads);
         let (router, snapshot) = (connection.core.shard.router(), connection.core.shard.begin_snapshot());
@@ -294,7 +311,7 @@ impl PointReads<'_> {
         run.statements.clear();
         run.keys.clear();
         run.rows.clear();
-        (run.permit, run.held, run.bytes, run.answered) = (None, None, 0, 0);
+        (run.permit, run.held, run.bytes, run.answered, run.may_lag) = (None, None, 0, 0, false);
         if run.row.held.is_some() {
             run.row = PointRow::default();
         }
@@ -336,15 +353,21 @@ impl ReadRun {
         let shard = &connection.core.shard;
         let snapshot = shard.begin_snapshot();
         let at = self.shared.as_ref().unwrap_or(&snapshot).timestamp();
-        let view = BatchView { snapshot: at, is_latest: self.shared.is_none(), catalog: self.catalog_version() };
+        let is_latest = self.shared.is_none() || self.may_lag;
+        let view = BatchView { snapshot: at, is_latest, catalog: self.catalog_version() };
         let fetched = within_time(connection, reads::fetch(shard.kv(), view, &self.keys[self.rows.len()..])).await;
-        let keeps_order = view.is_latest && !shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
-        for fetched in fetched.into_iter().map_while(std::convert::identity) {
+        let keeps_order = self.shared.is_none() && !shard.transactions().is_broken(Broken::IgnoresPipelineOrder);
+        let takes_newer = !self.may_lag || shard.transactions().is_broken(Broken::IgnoresNewerRows);
+        for fetched in fetched.into_iter().map_while(|row| row.filter(|it| takes_newer || it.changed <= at)) {
             self.keep(fetched.value);
             if keeps_order && !fetched.predates || self.bytes >= REPLY_BYTES {
                 break;
             }
         }
+        (self.pause, self.next_pause) = match self.may_lag && self.rows.len() < self.keys.len() {
+            true => (self.next_pause, (2 * self.next_pause + 1).min(PAUSE_MAX)),
+            false => (0, 0),
+        };
         Ok(())
     }
 
