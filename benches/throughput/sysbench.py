@@ -2,6 +2,7 @@
 
 import re
 import time
+from pathlib import Path
 
 from clients import Sample, busy_cores, finish, sample, sql, start
 from servers import Server
@@ -41,7 +42,11 @@ def run(workload: str, server: Server, rows: int, seconds: int) -> Sample:
         threads = len(range(number, CLIENTS, len(server.addresses)))
         # The default seed is the time in seconds, with which all processes would choose the same rows.
         flags = [f"--threads={threads}", f"--time={seconds}", f"--rand-seed={time.monotonic_ns() % 2**31}"]
-        processes.append(start([*command(workload, address, rows), *flags, "--percentile=99", "run"]))
+        script = workload
+        if workload == "select_random_points":
+            script = str(Path(__file__).with_name("random_points.lua"))
+            flags += [f"--clients={CLIENTS}", f"--processes={len(server.addresses)}", f"--process={number}"]
+        processes.append(start([*command(script, address, rows), *flags, "--percentile=99", "run"]))
     try:
         cores = busy_cores(server, seconds)
         output = "".join(map(finish, processes))
