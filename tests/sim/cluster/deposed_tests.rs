@@ -14,10 +14,10 @@ use distdb::{
     },
     error::{Effect, Result},
     replication::raft::ReplicaId,
-    rpc::{calls, reads::follower_term},
+    rpc::{calls, probe, reads::follower_term},
     storage::lsm::{self, Direction},
     tablet::raft::FollowerTerm,
-    txn::{Decision, Expected, ReadView},
+    txn::{self, Decision, Expected, ReadView, SchemaVersion},
 };
 use futures_lite::future::zip;
 use std::ops::Bound;
@@ -115,6 +115,50 @@ fn it_does_not_say_that_a_row_is_there_which_was_deleted() {
             assert_eq!(refused.state(), SqlState::CANNOT_CONNECT_NOW, "{refused:?}");
         }
     });
+}
+
+/// Whether a probe that a follower has vouched for shows a commit which is decided only after that follower was cut off.
+fn probe_shows_late_decision(adjust: Adjust) -> bool {
+    let is_shown = Rc::new(std::cell::Cell::new(false));
+    let outcome = is_shown.clone();
+    with_table_of(Plan { adjust, ..plan(1) }, move |Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let (leader, caller) = (shard(&machines.all[0]), shard(&machines.all[1]));
+        let (tablet, transactions) = led(&machines.all[0]).pop().expect("it leads some");
+        let (begun, open, catalog) = (leader.kv().begin_transaction(), leader.begin_snapshot(), leader.catalog());
+        let (transaction, snapshot, router) = (begun.id(), open.timestamp(), leader.router());
+        let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
+        let key = super::tests::key_in(&catalog, table, tablet, &[1]);
+        let (writes, expected) = (vec![Write { key: key.clone(), kind: WriteKind::Put(vec![1]) }], Expected::Nothing);
+        let (tables, lock_timeout) = (Default::default(), None);
+        let write = calls::BufferWrites { transaction, snapshot, statement: 1, writes, tables, lock_timeout, expected };
+        router.call(tablet, write).await.unwrap();
+        assert!(transactions.prepare(transaction, vec![tablet]).await.is_ok());
+
+        let schema = Some(SchemaVersion { catalog: catalog.version(), table: None });
+        let mut call =
+            calls::Probe::new(ReadView { schema, ..ReadView::at(snapshot) }, table.storage, IndexId::PRIMARY, 9);
+        (call.must_be_latest, call.is_alone) = (true, true);
+        call.parts.push((tablet, catalog.keyspace(table.keyspace).unwrap().owned_by(tablet)));
+        call.followers.push((tablet, follower_term(caller.router(), tablet).expect("it follows")));
+        probe::push_range(&[], None, &mut call.ranges);
+        for other in &machines.all[1..] {
+            machines.simulation.cut(machines.all[0].address, other.address);
+            machines.simulation.cut(other.address, machines.all[0].address);
+        }
+        // Another participant has proposed a later timestamp.
+        assert!(transactions.decide_now(transaction, Decision::Commit(leader.sequencer().next())).is_ok());
+        let reply = router.call_at(probe::seat_of(router, tablet).unwrap(), tablet, call).await.unwrap();
+        outcome.set(reply.is_some_and(|reply| probe::entries(&reply).any(|(found, _)| found == key)));
+    });
+    is_shown.get()
+}
+
+/// A successor may have changed another row of the range at an earlier timestamp, and the reply would lack that.
+#[test]
+fn it_moves_no_probe_past_a_decision_that_only_it_has() {
+    assert!(!probe_shows_late_decision(plan(1).adjust));
+    assert!(probe_shows_late_decision(|options| options.transactions.broken = Some(txn::Broken::TrustsLeadership)));
 }
 
 /// Short SQL scans confirm the leadership by the same code.
