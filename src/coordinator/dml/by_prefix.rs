@@ -28,6 +28,8 @@ use std::sync::Arc;
 /// The tablet and the step of one run. After `None` the general plan must run.
 pub(super) fn bind(connection: &Connection, program: &ChangeProgram, context: &Context) -> Option<(TabletId, RowStep)> {
     let (shard, table) = (&connection.core.shard, &*program.change.table);
+    // Giving up would release the locks that earlier attempts have collected.
+    connection.kv().is_none_or(|open| !open.has_unused_locks()).then_some(())?;
     // Tablets know only committed tables and keyspaces.
     (connection.catalog_change().is_none() && shard.router().is_enabled(Feature::PrefixChanges)).then_some(())?;
     let keyspace = context.session.catalog.keyspace(table.keyspace).filter(|it| !has_followers(shard.kv(), it))?;

@@ -1,7 +1,7 @@
 //! Runs a write program on the few rows whose primary keys have a given prefix, all in one partition.
 //!
 //! Like a fragment, it reads the rows at a snapshot and then writes them, which locks them and checks for newer versions. It gives up
-//! only before its first write.
+//! at a conflict, and the caller rolls it back: only the general plan waits for rows in key order (`coordinator/dml/lock_order.rs`).
 //!
 //! Under READ COMMITTED the tablet can choose that snapshot instead of the oracle. After the read barrier, every acknowledged change
 //! of the range is either applied, and so at or below the tablet's clock, or pending. A pending one may get any later timestamp, so
@@ -21,9 +21,9 @@ use crate::{
     sql::program::change::{Applied, PREFIX_ROWS_MAX},
     storage::lsm::Direction,
     tablet::{Tablet, reads::REPLY_BYTES},
-    txn::{Failure, ReadView, Scan, TableUse, Writer},
+    txn::{Failure, ReadView, Scan, TableUse, Writer, is_interrupted},
 };
-use std::ops::Bound;
+use std::{ops::Bound, time::Duration};
 
 /// The partition of all rows whose user keys begin with `prefix`, if they have only one. In a hash table the prefix must contain
 /// the partition key.
@@ -54,6 +54,7 @@ pub(super) async fn change(
     let positions = transactions.with_catalog(|catalog| positions_of(catalog, run));
     let Some((positions, end)) = positions.zip(prefix_end(&run.key)) else { return Ok(None) };
     let range = (Bound::Included(run.key.clone()), Bound::Excluded(end));
+    let confirmed = view.snapshot;
     if is_latest {
         view.snapshot = transactions.move_to_now(&writer)?;
         if !transactions.is_settled(&range, view.snapshot) {
@@ -69,8 +70,19 @@ pub(super) async fn change(
     }
     let scan = transactions.scan(view, range, Direction::Forward).await;
     let Some((changed, writes)) = apply(tablet, run, scan).await? else { return Ok(None) };
+    if is_latest && tablet.is_replicated() {
+        // A successor may have committed below a decision that only this leader has applied (`probe/mod.rs`).
+        if transactions.has_unreplicated_commit_after(confirmed) {
+            tablet.read_barrier().await?;
+        }
+        transactions.check_leads()?;
+    }
     if !writes.is_empty() {
-        transactions.write(&writer, writes, tables).await?;
+        let writer = Writer { patience: Some(Duration::ZERO), ..writer };
+        match transactions.write(&writer, writes, tables).await {
+            Err(Failure::Error(error)) if error.is_stale_snapshot() && !is_interrupted(&error) => return Ok(None),
+            written => written?,
+        }
     }
     Ok(Some(changed))
 }

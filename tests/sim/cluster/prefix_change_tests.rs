@@ -108,6 +108,27 @@ fn it_needs_no_fragment_and_no_oracle_and_shares_its_call() {
     });
 }
 
+#[test]
+fn changes_that_wait_for_different_rows_of_one_prefix_do_not_deadlock() {
+    with_meter(Shape::Single { cores: 1 }, |meter| async move {
+        meter.setup(&SETUP).await;
+        meter.setup(&["INSERT INTO lines VALUES (1, 1, 0), (1, 2, 0)"]).await;
+        let (env, meter) = (&meter.door(0, 0).env.clone(), &meter);
+        let change = |first: u64, delay: u64| async move {
+            let mut session = meter.session(0, 0);
+            env.sleep(Duration::from_millis(delay)).await;
+            let text = format!("{BEGIN}; UPDATE lines SET n = n + 1 WHERE id = 1 AND k % 3 >= {first}");
+            ask(&mut session, &text).await.unwrap();
+            env.sleep(Duration::from_millis(300)).await;
+            ask(&mut session, "COMMIT").await.unwrap();
+        };
+        let waiting = futures_lite::future::zip(change(0, 100), change(1, 200));
+        futures_lite::future::zip(change(0, 0), waiting).await;
+        let total = ask(&mut meter.session(0, 0), "SELECT sum(n) FROM lines").await.unwrap();
+        assert!(total.starts_with("Int8(8)"), "{total}");
+    });
+}
+
 /// Under the lock of an order, marks the line that the previous holder has added, and adds one. Gives what is wrong.
 async fn add_line(door: Door, number: i32) -> Result<Option<String>> {
     let (mut session, id) = (connect(&door).await?, number % ORDERS);
