@@ -20,6 +20,8 @@ pub mod damage;
 #[cfg(test)]
 mod codec;
 #[cfg(test)]
+mod hot_rows;
+#[cfg(test)]
 mod migration_tests;
 #[cfg(test)]
 mod node_backup_tests;

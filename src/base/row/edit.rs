@@ -22,6 +22,23 @@ pub fn read_columns(row: &[u8], wanted: &[(usize, DataType)], values: &mut [Valu
     Some(())
 }
 
+/// Appends a row that has only the columns whose bits are set in `wanted`. It ends with the last of them, and the others are NULL.
+/// `None` if the row is broken.
+pub fn keep_columns(row: &[u8], wanted: u64, out: &mut Vec<u8>) -> Option<()> {
+    let (mut cursor, columns, version) = head(row)?;
+    let columns = columns.min((u64::BITS - wanted.leading_zeros()) as usize);
+    let mut encoder = RowEncoder::new(version, columns, out);
+    for position in 0..columns {
+        let start = cursor.at;
+        cursor.skip()?;
+        match (wanted >> position) & 1 {
+            0 => encoder.push_null(),
+            _ => encoder.push_encoded(row.get(start..cursor.at)?),
+        }
+    }
+    Some(())
+}
+
 /// A copy of a row with another schema version, and with the `values` at these ascending positions. `None` as above.
 pub fn replace_columns(row: &[u8], version: u32, positions: &[usize], values: &[Value]) -> Option<Vec<u8>> {
     let (mut cursor, ..) = head(row).filter(|(_, columns, _)| *columns == values.len())?;

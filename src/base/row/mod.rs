@@ -29,8 +29,7 @@ mod packed;
 
 pub use columns::{decode_columns, decode_rows};
 pub use decode::RowReader;
-pub use edit::read_columns;
-pub use edit::replace_columns;
+pub use edit::{keep_columns, read_columns, replace_columns};
 pub use encode::string_bytes;
 pub use encode::{RowEncoder, encode, encode_batch_row};
 pub use packed::PackedColumn;

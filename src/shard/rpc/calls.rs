@@ -174,6 +174,10 @@ family! {
         wants_versions: bool,
         /// The reply is `None` if what it reads may have changed after the snapshot.
         must_be_latest: bool,
+        /// The statement reads nothing else, so the latest entries may be those of a later snapshot.
+        is_alone: bool,
+        /// A bit for each column of the primary index's rows that the caller reads, or 0. The reply may lack the others.
+        columns: u64,
     } -> Option<Vec<u8>>, idempotent;
 }
 

@@ -9,6 +9,7 @@
 //! | With `wants_rows`, of a local index | | Its row |
 //! | With `wants_rows`, of a global index | | Its row and [`HAS_ROW`], or its value and [`LACKS_ROW`] |
 //! | With `wants_versions` | | Its value and its timestamp, as eight bytes in little-endian order |
+//! | With `is_alone`, in front of entries of a later snapshot | Empty | That snapshot, in the same form |
 
 use super::{
     Router,
@@ -21,6 +22,7 @@ use crate::{
         features::Feature,
         ids::{IndexId, Seat, StorageId, TabletId},
         position::Intervals,
+        row::keep_columns,
         time::Timestamp,
     },
     error::Result,
@@ -62,6 +64,23 @@ pub fn push_entry((key, value): Entry<'_>, suffix: &[u8], reply: &mut Vec<u8>) {
     if !suffix.is_empty() {
         reply.extend_from_slice(suffix);
     }
+}
+
+/// Adds an entry whose value is a row, with only these [`Probe::columns`]. `None` if the row is broken.
+pub(crate) fn push_columns((key, row): Entry<'_>, columns: u64, reply: &mut Vec<u8>) -> Option<()> {
+    push_entry((key, &[]), &[], reply);
+    let start = reply.len();
+    keep_columns(row, columns, reply)?;
+    let length = (reply.len() - start) as u32;
+    reply[start - size_of::<u32>()..start].copy_from_slice(&length.to_le_bytes());
+    Some(())
+}
+
+/// The [`Probe::columns`] of a reader of these positions.
+pub fn column_bits(positions: &[usize]) -> u64 {
+    let bits = positions.iter().try_fold(0_u64, |bits, at| Some(bits | 1_u64.checked_shl(*at as u32)?));
+    // No bit at all would ask for whole rows.
+    bits.map_or(0, |bits| bits.max(1))
 }
 
 /// The start and the end of each range of a call.
@@ -106,6 +125,8 @@ impl Probe {
             wants_rows,
             wants_versions,
             must_be_latest,
+            is_alone: false,
+            columns: 0,
         }
     }
 
@@ -142,11 +163,38 @@ pub fn seat_of(router: &Router, tablet: TabletId) -> Option<Seat> {
 /// want the rows of a global index.
 pub fn send(router: &Router, seat: Seat, mut call: Probe) -> Boxed<'_, Result<Option<Vec<u8>>>> {
     call.followers = follower_terms(router, &call.parts);
+    if seat.node == router.node() {
+        // Within a node it costs less to copy a column than to leave it out.
+        call.columns = 0;
+    }
     match call.parts.first().map(|(tablet, _)| *tablet) {
         None => Box::pin(std::future::ready(Ok(None))),
-        Some(tablet) if router.is_enabled(Feature::RangeProbes) => Box::pin(router.call_at(seat, tablet, call)),
-        Some(tablet) => Box::pin(send_as_older_call(router, seat, tablet, call)),
+        Some(tablet) if !router.is_enabled(Feature::RangeProbes) => {
+            Box::pin(send_as_older_call(router, seat, tablet, call))
+        }
+        Some(tablet) if call.is_alone => {
+            Box::pin(async move { Ok(router.call_at(seat, tablet, call).await?.map(|it| take_snapshot(router, it))) })
+        }
+        Some(tablet) => Box::pin(router.call_at(seat, tablet, call)),
     }
+}
+
+/// A reply that was read at a later snapshot than the caller's.
+pub(crate) fn with_snapshot(snapshot: Timestamp, entries: &[u8]) -> Vec<u8> {
+    let mut reply = Vec::new();
+    push_entry((&[], &snapshot.0.to_le_bytes()), &[], &mut reply);
+    reply.extend_from_slice(entries);
+    reply
+}
+
+/// The entries of any reply. The node's clock follows a later snapshot, so that what the reader writes next commits after it.
+fn take_snapshot(router: &Router, mut reply: Vec<u8>) -> Vec<u8> {
+    let first = entries(&reply).next().filter(|(key, _)| key.is_empty());
+    if let Some(snapshot) = first.and_then(|(_, at)| at.first_chunk::<8>().copied()) {
+        router.tablets().clock().shared().saw(Timestamp(u64::from_le_bytes(snapshot)));
+        reply.drain(..2 * size_of::<u32>() + snapshot.len());
+    }
+    reply
 }
 
 async fn send_as_older_call(router: &Router, seat: Seat, tablet: TabletId, call: Probe) -> Result<Option<Vec<u8>>> {

@@ -151,6 +151,8 @@ pub enum Broken {
     ScansPastPrepared,
     /// A probe is answered at once although a commit in its range is pending.
     ProbesPastCommits,
+    /// Each of a statement's probes may move to a later snapshot.
+    ProbesMoveApart,
     /// An autocommit change reads the row in the tree although a commit of it is pending.
     IgnoresPendingVersion,
     /// An autocommit change that writes nothing replies before the version that it has read is durable.

@@ -2,7 +2,7 @@
 //!
 //! `kv/reads.rs` and `kv/closed.rs` have the arguments that build on these.
 
-use super::{Failure, ReadView, Transactions};
+use super::{Decision, Failure, ReadView, Transactions, state::Counters};
 use crate::{
     base::{join::try_join_all, time::Timestamp},
     storage::lsm::{Cached, Resolution, ValueRef, View},
@@ -92,6 +92,21 @@ impl Transactions {
     pub fn is_settled(&self, range: &super::scan::Range, snapshot: Timestamp) -> bool {
         self.commit_in_range(&ReadView::at(Timestamp::MAX), range).is_none()
             && self.ownership_now().is_none_or(|ownership| ownership.committed_at() <= snapshot)
+    }
+
+    /// Waits for the commits in a range that are pending now.
+    pub async fn await_commits_in(&self, range: &super::scan::Range) {
+        let view = ReadView::at(self.0.sequencer.last());
+        while let Some(gate) = self.commit_in_range(&view, range) {
+            Counters::count(&self.0.statistics.waits);
+            gate.wait().await;
+        }
+    }
+
+    /// Whether the tree shows a commit of several tablets, later than `snapshot`, whose decision no majority has yet.
+    pub(crate) fn has_unreplicated_commit_after(&self, snapshot: Timestamp) -> bool {
+        let state = self.0.state.borrow();
+        state.deciding.iter().any(|(_, _, decision, _)| matches!(decision, Decision::Commit(at) if *at > snapshot))
     }
 
     /// Whether a plan made with this version of the catalog certainly reflects every change that was acknowledged. A leader gets

@@ -11,6 +11,7 @@ use super::{
 use distdb::{
     base::sqlstate::SqlState, coordinator::Session, env::sim::NetworkFaults, node::client::run_script, txn::Broken,
 };
+use futures_lite::future::zip;
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 const THREE_NODES: Shape = Shape::Cluster { nodes: 3, cores: 1 };
@@ -60,6 +61,118 @@ fn short_reads_in_a_block_ask_no_oracle_and_see_its_writes() {
             ask(&mut session, &format!("ROLLBACK; {BEGIN}; SELECT v FROM users WHERE team = 0")).await.unwrap();
             let too_late = run_script(&mut session, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE").await.unwrap_err();
             assert_eq!(too_late.state(), SqlState::ACTIVE_SQL_TRANSACTION);
+        }
+    });
+}
+
+/// The writer commits on several tablets, so its commits are acknowledged while they are still pending in the range.
+#[test]
+fn a_range_of_one_partition_is_current_beside_a_writer_in_one_call() {
+    with_meter(THREE_NODES, |meter| async move {
+        meter.setup(&TABLES).await;
+        meter.setup(&["CREATE TABLE events (id INT PRIMARY KEY)"]).await;
+        for node in 0..3 {
+            let (mut reader, mut writer) = (meter.session(node, 0), meter.session((node + 1) % 3, 0));
+            let (first, acknowledged, reads) = (5 * node, Cell::new(0), Cell::new(0));
+            let range = format!("id BETWEEN {first} AND {}", first + 4);
+            let write = async {
+                for round in 1..=20 {
+                    let event = format!("INSERT INTO events VALUES ({})", 100 * first as i64 + round);
+                    ask(&mut writer, &format!("UPDATE users SET v = {round} WHERE {range}; {event}")).await.unwrap();
+                    acknowledged.set(round);
+                }
+            };
+            let shard = meter.shards().nth(node).unwrap();
+            let oracle_calls = || shard.router().traffic().oracle_calls.get();
+            let read = async {
+                let mut least = 0;
+                while least < 20 {
+                    least = least.max(acknowledged.get());
+                    let rows = run_script(&mut reader, &format!("SELECT v FROM users WHERE {range}")).await.unwrap().0;
+                    let seen = Vec::from_iter(rows.iter().map(|row| number(row, 0)));
+                    assert!(seen == [seen[0]; 5] && seen[0] >= least, "{seen:?} after {least}");
+                    least = seen[0];
+                    reads.update(|count| count + 1);
+                    meter.scenario.env.sleep(Duration::from_micros(100)).await;
+                }
+            };
+            let before = oracle_calls();
+            zip(write, read).await;
+            let calls = oracle_calls() - before;
+            assert!(reads.get() >= 20 && calls <= 3, "{calls} calls for {} reads", reads.get());
+        }
+    });
+}
+
+/// How many ranges, of one partition or of all four, are torn or older than an earlier result. A node fails on the way.
+fn wrong_ranges(adjust: Adjust) -> u32 {
+    let wrong = Rc::new(Cell::new(0));
+    let count = wrong.clone();
+    with_meter_of(Plan { adjust, ..plan(1) }, THREE_NODES, move |meter| async move {
+        let table = "CREATE TABLE t (id INT PRIMARY KEY, v BIGINT) PARTITION BY RANGE (id) WITH (bounds = '{3,6,9}')";
+        meter.setup(&[table, "INSERT INTO t SELECT generate_series(0, 11), 0"]).await;
+        let (mut writer, mut reader, known) = (meter.session(0, 0), meter.session(2, 0), Cell::new(0));
+        let (env, machines) = (&meter.scenario.env, &meter.scenario.machines);
+        for round in 1..=32_u32 {
+            let write = async {
+                for tries in 0.. {
+                    let Err(error) = ask(&mut writer, &format!("UPDATE t SET v = {round}")).await else { break };
+                    assert!(tries < 100, "{error:?}");
+                    env.sleep(Duration::from_millis(100)).await;
+                }
+                known.set(i64::from(round));
+            };
+            let read = async {
+                env.sleep(Duration::from_micros(20) * round).await;
+                if round == 26 {
+                    machines.stop(&machines.all[1], true);
+                }
+                let (all, one) = ((0, 12), (round / 2 % 4 * 3, 2));
+                for (first, rows) in if round % 2 == 0 { [one, all, one] } else { [all, one, all] } {
+                    let (least, last) = (known.get(), first + rows - 1);
+                    let query = format!("SELECT v AS v{round} FROM t WHERE id BETWEEN {first} AND {last}");
+                    let found = run_script(&mut reader, &query).await.unwrap().0;
+                    let seen = Vec::from_iter(found.iter().map(|row| number(row, 0)));
+                    count.update(|count| count + u32::from(seen != vec![seen[0]; rows as usize] || seen[0] < least));
+                    known.update(|known| known.max(seen[0]));
+                }
+            };
+            zip(write, read).await;
+        }
+    });
+    wrong.get()
+}
+
+#[test]
+fn a_range_is_torn_only_if_each_of_its_partitions_moves_the_snapshot() {
+    assert_eq!(wrong_ranges(plan(1).adjust), 0);
+    assert!(wrong_ranges(|options| options.transactions.broken = Some(Broken::ProbesMoveApart)) > 0);
+}
+
+#[test]
+fn ranges_with_some_columns_equal_those_of_the_general_plan() {
+    with_meter(THREE_NODES, |meter| async move {
+        let wide = String::from_iter((0..66).map(|it| format!(", c{it} INT DEFAULT {it}")));
+        let script = [
+            "CREATE TABLE t (id INT PRIMARY KEY, gone TEXT, tags TEXT[], body TEXT) WITH (partitioning = 'auto')",
+            "INSERT INTO t SELECT g, 'x', ARRAY['a', NULL], nullif(repeat('b', 99 * g), '') FROM generate_series(0, 5) g",
+            "ALTER TABLE t DROP COLUMN gone",
+            "ALTER TABLE t ADD COLUMN added INT DEFAULT 7",
+            "UPDATE t SET added = nullif(id, 4) WHERE id > 3",
+            &format!("CREATE TABLE wide (id INT PRIMARY KEY{wide})"),
+            "INSERT INTO wide SELECT generate_series(0, 5)",
+        ];
+        meter.setup(&script).await;
+        let lists =
+            ["added FROM t", "body, id FROM t", "tags FROM t", "1 FROM t", "c62, c3 FROM wide", "c63 FROM wide"];
+        for node in 0..3 {
+            let (mut program, mut general) = (meter.session(node, 0), meter.session(node, 0));
+            ask(&mut general, "SET distdb.shortcuts = off").await.unwrap();
+            for list in lists {
+                let query = format!("SELECT {list} WHERE id BETWEEN 0 AND 9 ORDER BY id");
+                let expected = run_script(&mut general, &query).await.unwrap().0;
+                assert_eq!((run_script(&mut program, &query).await.unwrap().0, 6), (expected.clone(), expected.len()));
+            }
         }
     });
 }

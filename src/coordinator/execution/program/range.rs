@@ -1,7 +1,7 @@
 //! A program's read of ranges: which tablets it probes, and how their entries become rows.
 
 use super::{
-    Flow, Read, Run, Stop,
+    Flow, Mode, Read, Run, Stop,
     keys::get_neighbours,
     probes::{Probes, Replies, ask, listed},
     steps::Rows,
@@ -18,8 +18,9 @@ use crate::{
     catalog::Keyspace,
     fragment::entries::RowKeys,
     kv::reads::BATCH_KEYS_MAX,
-    rpc::probe::{Entry, HAS_ROW, RANGES_MAX, entries, push_range, ranges},
+    rpc::probe::{Entry, HAS_ROW, RANGES_MAX, column_bits, entries, push_range, ranges},
     sql::program::read::{Arguments, KeyBounds, RangeRead, Route, Source},
+    txn::Broken,
 };
 use std::ops::Range;
 
@@ -47,6 +48,9 @@ pub(super) async fn read<'a>(
     }
     let wanted = probes.call.limit as usize;
     let in_turn = route(run, &mut probes, range, arguments).ok_or(Stop::Declined)?;
+    if run.shard.router().has_other_nodes() {
+        fit_to_cluster(run, &mut probes, range, in_turn.len());
+    }
     let found = if in_turn.is_empty() {
         probes.first(run, &mut replies).await?
     } else {
@@ -58,6 +62,26 @@ pub(super) async fn read<'a>(
         return Err(Stop::TooLong);
     }
     Ok(Rows { is_partial, ..Rows::of(rows_of(run, &probes, &found).await?) })
+}
+
+/// Tells a leader what lets it save bytes and round trips. The read is routed, and asks so many partitions in turn.
+fn fit_to_cluster(run: &Run<'_>, probes: &mut Probes<'_>, range: &RangeRead, in_turn: usize) {
+    let (source, call) = (probes.source, &mut probes.call);
+    if source.index == IndexId::PRIMARY
+        && source.covered.is_none()
+        && source.positions.len() < source.table.columns.len()
+    {
+        call.columns = column_bits(&source.positions);
+    }
+    let is_first = matches!(run.mode, Mode::Latest { has_read: false, .. }) && run.reads.0.is_empty();
+    let is_one_call = call.parts.len() + in_turn == 1 || run.shard.transactions().is_broken(Broken::ProbesMoveApart);
+    call.is_alone = is_first && is_one_call && !range.has_lookups && !looks_up_rows(source);
+}
+
+/// Whether the rows may lie in other tablets than their entries.
+#[inline]
+fn looks_up_rows(source: &Source) -> bool {
+    source.covered.is_none() && source.index != IndexId::PRIMARY && source.table.is_placed_by_own_columns(source.index)
 }
 
 /// Gives a read its ranges, and its tablets if they are asked at the same time. Else it returns the partitions to ask in turn.
@@ -140,12 +164,9 @@ async fn ask_in_turn<'a>(run: &mut Run<'a>, probes: &mut Probes<'a>, mut left: R
 /// The rows of the entries that a read has found.
 pub(super) async fn rows_of(run: &Run<'_>, probes: &Probes<'_>, found: &[Entry<'_>]) -> Flow<Batch> {
     let source = probes.source;
-    match source.covered.is_some()
-        || source.index == IndexId::PRIMARY
-        || !source.table.is_placed_by_own_columns(source.index)
-    {
-        true => Ok(source.decode_entries(found)?),
-        false => boxed(look_up(run, probes, found)).await,
+    match looks_up_rows(source) {
+        false => Ok(source.decode_entries(found)?),
+        true => boxed(look_up(run, probes, found)).await,
     }
 }
 

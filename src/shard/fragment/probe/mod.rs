@@ -8,6 +8,13 @@
 //! A caller that has not asked the oracle needs entries that are both those of its snapshot and the latest ones (`kv/reads.rs` has
 //! the argument). A change that was acknowledged before the call is either pending when the read begins, or in the tree, where the
 //! cursor or the read of a row comes across it. The call gives up in both cases.
+//!
+//! If the statement reads nothing else, any snapshot will do for which that holds. So the leader first waits for the pending commits
+//! and tries again at its own clock, with the same checks. The caller's older snapshot keeps the versions from being collected.
+//!
+//! The read barrier covers only that older snapshot, so a successor may already have committed below the later one. That is harmless
+//! if a majority has all that the reply shows, because the successor's commits then follow it. But a leader applies the decision of a
+//! commit of several tablets before it replicates it. Such a commit takes a second barrier, which gives the clock to a majority.
 
 mod layout;
 mod reply;
@@ -20,12 +27,15 @@ use super::{
     short::{ROWS_READ_MAX, TIME_MAX, confirm, recheck},
 };
 use crate::{
-    base::{boxed::Boxed, time::Timestamp},
+    base::{
+        boxed::{Boxed, boxed},
+        time::Timestamp,
+    },
     error::{Error, Result},
     rpc::{
         Handling, Response,
         calls::{FragmentReply, Probe},
-        probe::{RANGES_MAX, ranges},
+        probe::{RANGES_MAX, ranges, with_snapshot},
     },
     storage::lsm::{Direction, Step},
     txn::{Broken, Failure, ReadView},
@@ -39,13 +49,17 @@ use std::{
 /// The most entries that are read without a look at the clock: at once, and in a future.
 const ENTRIES_AT_ONCE_MAX: usize = 256;
 const ENTRIES_BETWEEN_YIELDS: usize = 64;
+/// How often a probe that is alone moves to a later snapshot.
+const LATER_SNAPSHOTS_MAX: usize = 2;
 
 /// Why a read has no reply.
 enum Halt {
     /// It takes a future.
     Waits,
-    /// The entries are too many or too long, or not the latest ones.
+    /// The entries are too many or too long, or the caller's catalog is outdated.
     GivesUp,
+    /// The entries of the snapshot may not be the latest ones.
+    Changed,
     Failed,
 }
 
@@ -70,7 +84,9 @@ pub(super) fn serve(
 ) -> Handling<Response> {
     let fragments = tablet.fragments.clone();
     match serve_at_once(tablet, &call) {
-        Err(Halt::Waits) => Handling::pending(serve_later(fragments, call), |reply| Response::Fragment(wrap(reply))),
+        Err(halt @ (Halt::Waits | Halt::Changed)) if call.is_alone || matches!(halt, Halt::Waits) => {
+            Handling::pending(serve_later(fragments, call, halt), |reply| Response::Fragment(wrap(reply)))
+        }
         reply => Handling::done(Response::Fragment(wrap(reply.ok()))),
     }
 }
@@ -93,7 +109,7 @@ fn serve_at_once(tablet: TabletContext, call: &Probe) -> Result<Vec<u8>, Halt> {
     Ok(reply)
 }
 
-async fn serve_later(fragments: Fragments, mut call: Probe) -> Result<Option<Vec<u8>>> {
+async fn serve_later(fragments: Fragments, mut call: Probe, halt: Halt) -> Result<Option<Vec<u8>>> {
     let asked = std::mem::take(&mut call.parts);
     let Ok(mut parts) = confirm(&fragments, asked.into_iter(), &call.followers).await else { return Ok(None) };
     let _readers: Vec<_> = parts.iter().map(|part| part.tablet.transactions.add_reader()).collect();
@@ -102,17 +118,53 @@ async fn serve_later(fragments: Fragments, mut call: Probe) -> Result<Option<Vec
     let reading = pin!(async {
         // A replicated tablet has mostly waited only for its read barrier.
         let at_once = match &mut parts[..] {
-            [part] if part.tablet.is_replicated() => read_at_once(part, layout, &call),
-            _ => Err(Halt::Waits),
+            [part] if part.tablet.is_replicated() && matches!(halt, Halt::Waits) => read_at_once(part, layout, &call),
+            _ => Err(halt),
         };
         let reply = match at_once {
-            Err(Halt::Waits) => read(&fragments, &mut parts, layout, &call).await.ok()?,
-            reply => reply.ok()?,
+            Err(Halt::Waits) => read(&fragments, &mut parts, layout, &call).await,
+            reply => reply,
+        };
+        let reply = match (reply, &mut parts[..]) {
+            (Err(Halt::Changed), [part]) if call.is_alone => {
+                boxed(read_later_snapshot(part, layout, &call)).await.ok()?
+            }
+            (reply, _) => reply.ok()?,
         };
         recheck(&parts, &call.view, &[]).await.ok().map(|()| reply)
     });
     // A key-value scan has no better way to read a slow tablet.
     Ok(if call.wants_versions { reading.await } else { fragments.env().timeout(TIME_MAX, reading).await.flatten() })
+}
+
+/// The latest entries, after those of the caller's snapshot have proved outdated.
+async fn read_later_snapshot(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec<u8>, Halt> {
+    let (fragments, transactions) = (part.tablet.fragments.clone(), part.tablet.transactions.clone());
+    let (mut later, mut ranges) = (call.of(Vec::new(), call.ranges.clone()), Vec::new());
+    layout.each_range(call, &part.positions, &mut |range| {
+        ranges.push(range);
+        Ok(())
+    })?;
+    for _ in 0..LATER_SNAPSHOTS_MAX {
+        for range in &ranges {
+            transactions.await_commits_in(range).await;
+        }
+        later.view.snapshot = transactions.sequencer().last().max(call.view.snapshot);
+        let reply = match read_at_once(part, layout, &later) {
+            Err(Halt::Waits) => read(&fragments, std::slice::from_mut(part), layout, &later).await,
+            reply => reply,
+        };
+        if !matches!(reply, Err(Halt::Changed)) {
+            if reply.is_ok() && transactions.has_unreplicated_commit_after(call.view.snapshot) {
+                part.tablet.read_barrier().await?;
+            }
+            // A leader that steps down forgets which decisions those were.
+            transactions.check_leads()?;
+            recheck(std::slice::from_ref(part), &later.view, &[]).await?;
+            return Ok(with_snapshot(later.view.snapshot, &reply?));
+        }
+    }
+    Err(Halt::Changed)
 }
 
 /// A probe without a call, of one tablet of this core that has no replicas. `None` if it takes [`read_here`].
@@ -160,7 +212,7 @@ fn read_at_once(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec
         if reply.is_full() {
             return Ok(());
         } else if must_be_latest && !transactions.is_settled(&range, call.view.snapshot) {
-            return Err(Halt::GivesUp);
+            return Err(Halt::Changed);
         }
         let mut cursor = transactions.try_cursor(&call.view, range, direction);
         let cursor = cursor.as_mut().ok_or(Halt::Waits)?;
@@ -176,7 +228,7 @@ fn read_at_once(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec
                 Step::End => break,
             }
         }
-        if must_be_latest && cursor.has_passed_newer() { Err(Halt::GivesUp) } else { Ok(()) }
+        if must_be_latest && cursor.has_passed_newer() { Err(Halt::Changed) } else { Ok(()) }
     })?;
     Ok(reply.finish(&part.tablet.fragments))
 }
@@ -188,7 +240,7 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
         check_part(part, layout, call, must_be_latest).await?;
         layout.each_range(call, &part.positions, &mut |range| {
             let is_readable = !must_be_latest || part.tablet.transactions.is_settled(&range, call.view.snapshot);
-            is_readable.then(|| ranges.push((number, range))).ok_or(Halt::GivesUp)
+            is_readable.then(|| ranges.push((number, range))).ok_or(Halt::Changed)
         })?;
     }
     let (mut position, mut reply) =
@@ -208,7 +260,7 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
             fragments.env().yield_if_needed().await;
         }
     }
-    if must_be_latest && position.has_passed_newer() { Err(Halt::GivesUp) } else { Ok(reply.finish(fragments)) }
+    if must_be_latest && position.has_passed_newer() { Err(Halt::Changed) } else { Ok(reply.finish(fragments)) }
 }
 
 #[inline]

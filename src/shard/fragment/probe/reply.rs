@@ -11,7 +11,7 @@ use crate::{
     },
     rpc::{
         calls::Probe,
-        probe::{Entry, HAS_ROW, LACKS_ROW, VERSIONS_BYTES, push_entry},
+        probe::{Entry, HAS_ROW, LACKS_ROW, VERSIONS_BYTES, push_columns, push_entry},
     },
     storage::lsm::ValueRef,
     txn::{Look, ReadView},
@@ -19,6 +19,8 @@ use crate::{
 
 /// Room for most replies.
 const BYTES_USUAL: usize = 1000;
+/// A longer reply grows at once to the size that its limit suggests, up to this one.
+const BYTES_EXPECTED_MAX: usize = 32 << 10;
 
 /// The entries so far. One without any has allocated nothing.
 pub(super) struct Reply<'a> {
@@ -62,7 +64,20 @@ impl<'a> Reply<'a> {
         } else if self.call.wants_rows {
             self.add_row(&part.tablet, entry)
         } else {
-            push(entry, &[], &mut self.bytes)
+            self.add_plain(entry)
+        }
+    }
+
+    #[inline(always)]
+    fn add_plain(&mut self, entry: Entry<'_>) -> Result<(), Halt> {
+        let bytes = 2 * size_of::<u32>() + entry.0.len() + entry.1.len();
+        if self.bytes.capacity() - self.bytes.len() < bytes {
+            self.bytes.reserve(bytes.saturating_mul(self.room as usize + 1).min(BYTES_EXPECTED_MAX));
+        }
+        match self.call.columns {
+            0 => push(entry, &[], &mut self.bytes),
+            _ if self.bytes.len() + bytes > BATCH_BYTES => Err(Halt::GivesUp),
+            columns => push_columns(entry, columns, &mut self.bytes).ok_or(Halt::Failed),
         }
     }
 
@@ -125,7 +140,7 @@ impl<'a> Reply<'a> {
 
 /// The latest version of a row, if it is that of the snapshot too.
 fn unchanged(row: Option<ValueRef>, view: &ReadView) -> Result<ValueRef, Halt> {
-    row.filter(|row| row.timestamp() <= view.snapshot).ok_or(Halt::GivesUp)
+    row.filter(|row| row.timestamp() <= view.snapshot).ok_or(Halt::Changed)
 }
 
 #[inline(always)]

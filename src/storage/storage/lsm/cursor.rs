@@ -6,7 +6,8 @@
 //! Forward, the first version seen of a key decides. Backward, versions of a key come oldest first, so the last one
 //! seen decides, and the walk is one key ahead of what it shows.
 //!
-//! After a few old versions of one key it seeks past the rest. If it skipped more dead entries than it found live ones, it reports
+//! Forward it jumps over the old versions in a memtable. Otherwise it seeks past the rest after a few.
+//! If it skipped more dead entries than it found live ones, it reports
 //! the range to `cleanup` when it is dropped.
 //!
 //! Invariant: every key is shown once at most; an error is final.
@@ -171,7 +172,10 @@ impl Cursor {
         let mut old_versions = 0;
         loop {
             let walk = if old_versions < STEPS_PER_SEEK {
-                self.merge.step()?
+                if self.is_shared && self.decided && old_versions == 0 {
+                    self.skipped += u64::from(self.merge.pass_hidden(&self.last_key)?);
+                }
+                self.merge.step_forward(self.decided.then_some(&mut self.skipped))?
             } else {
                 (old_versions, self.skipped) = (0, self.skipped + STEPS_PER_SEEK);
                 self.merge.skip_key()?
@@ -185,9 +189,10 @@ impl Cursor {
                 }
             }
             let Some(source) = self.merge.current() else { return Ok(Step::End) };
+            let (key, written_at, is_live) = source.version();
             let same = match self.merge.has_switched() {
                 false => source.same_key(),
-                true => self.is_shared && self.last_key == source.key(),
+                true => self.is_shared && self.last_key == key,
             };
             self.is_shared = self.merge.is_shared();
             if same && self.decided {
@@ -196,20 +201,20 @@ impl Cursor {
             }
             old_versions = 0;
             self.decided = false;
-            if !source.is_surely_within() && is_beyond(&self.limit, source.key(), true) {
+            if !source.is_surely_within() && is_beyond(&self.limit, key, true) {
                 self.ended = true;
                 return Ok(Step::End);
             }
             if self.is_shared {
                 self.last_key.clear();
-                self.last_key.extend_from_slice(source.key());
+                self.last_key.extend_from_slice(key);
             }
-            let Some(timestamp) = self.view.sees(source.timestamp(), &provisional) else {
+            let Some(timestamp) = self.view.sees(written_at, &provisional) else {
                 self.has_passed_newer = true;
                 continue;
             };
             self.decided = true;
-            if source.is_live() && !self.deleted.hides(source.key(), timestamp) {
+            if is_live && !self.deleted.hides(key, timestamp) {
                 (self.timestamp, self.found) = (timestamp, self.found + 1);
                 return Ok(Step::Entry);
             }

@@ -422,6 +422,36 @@ impl MemoryCursor {
         self.place = tree.place(self.position);
     }
 
+    /// Like `advance`, and tells whether the key stays the same. With `skipped` it passes the versions that the tree knows to be
+    /// older ones of the current key, without reading them. It counts them there as one, which is what they cost.
+    #[inline]
+    pub fn advance_key(&mut self, skipped: Option<&mut u64>) -> bool {
+        let Some(place) = self.place else { return false };
+        let tree = self.memtable.tree.borrow();
+        let here = self.found_again(&tree, place);
+        let (next, has_older) = tree.next_key(here, skipped.is_some());
+        if let Some(skipped) = skipped {
+            *skipped += u64::from(has_older);
+        }
+        let is_same = if let Some((position, next)) = next {
+            (self.position, self.place) = (position, Some(next));
+            false
+        } else {
+            let key = self.memtable.entry(place).key;
+            self.position = match if has_older { tree.oldest_in_leaf(here) } else { Some(here) } {
+                Some(last) => tree.next(last),
+                None => tree.seek(&self.memtable, key, Timestamp::MIN),
+            };
+            self.place = tree.place(self.position);
+            self.place.is_some_and(|next| self.memtable.entry(next).key == key)
+        };
+        self.steps += 1;
+        if self.steps.is_multiple_of(PRELOAD_ENTRIES) {
+            tree.newest_neighbours(self.position).take(PRELOAD_ENTRIES).for_each(|it| self.memtable.preload_entry(it));
+        }
+        is_same
+    }
+
     /// The version before.
     pub fn retreat(&mut self) {
         let Some(place) = self.place else { return };

@@ -71,6 +71,18 @@ impl Source {
         }
     }
 
+    /// See [`Merge::step_forward`]. The source stands on an entry.
+    #[inline]
+    fn step_forward(&mut self, skipped: Option<&mut u64>) -> Result<Walk> {
+        match self {
+            Source::Memory(source) => {
+                source.same_key = source.cursor.advance_key(skipped);
+                Ok(if source.cursor.place().is_some() { Walk::Entry } else { Walk::End })
+            }
+            Source::Run(run) => run.step(),
+        }
+    }
+
     /// See [`Merge::skip_key`].
     fn skip_key(&mut self) -> Result<Walk> {
         match self {
@@ -97,6 +109,18 @@ impl Source {
         match self {
             Source::Memory(source) => Ok(source.step()),
             Source::Run(run) => run.resume(),
+        }
+    }
+
+    /// The current entry's user key and timestamp, and whether it is no tombstone.
+    #[inline(always)]
+    pub fn version(&self) -> (&[u8], Timestamp, bool) {
+        match self {
+            Source::Memory(source) => match source.cursor.entry() {
+                Some(entry) => (entry.key, entry.timestamp, entry.value.is_some()),
+                None => (&[], Timestamp::MIN, false),
+            },
+            Source::Run(run) => (run.key(), run.timestamp(), run.span().live),
         }
     }
 
@@ -209,6 +233,29 @@ impl Merge {
         self.step_by(Source::step)
     }
 
+    /// Forward: like `step`. With `skipped` it may pass older versions of the current key, and counts them there.
+    #[inline(always)]
+    pub fn step_forward(&mut self, skipped: Option<&mut u64>) -> Result<Walk> {
+        self.step_by(|source| source.step_forward(skipped))
+    }
+
+    /// Forward, before a step: passes the version of the current key that the second source has, if that reads no block. A row that
+    /// was changed since its flush then takes one round of the merge instead of two. Tells whether it has passed one.
+    #[inline]
+    pub fn pass_hidden(&mut self, key: &[u8]) -> Result<bool> {
+        let Some(&second) = self.order.get(1).filter(|_| self.waiting.is_empty()) else { return Ok(false) };
+        match &mut self.sources[second as usize] {
+            Source::Run(run) if run.is_inside_block() && run.key() == key => run.step()?,
+            Source::Run(_) | Source::Memory(_) => return Ok(false),
+        };
+        let mut at = 1;
+        while at + 1 < self.order.len() && self.compare(self.order[at], self.order[at + 1]).0.is_gt() {
+            self.order.swap(at, at + 1);
+            at += 1;
+        }
+        Ok(true)
+    }
+
     /// Forward: like `step`, but passes all versions of the current key in the current source.
     pub fn skip_key(&mut self) -> Result<Walk> {
         self.step_by(Source::skip_key)
@@ -219,7 +266,7 @@ impl Merge {
         self.step_by(|source| source.skip_back_to(snapshot))
     }
 
-    #[inline]
+    #[inline(always)]
     fn step_by(&mut self, step: impl FnOnce(&mut Source) -> Result<Walk>) -> Result<Walk> {
         if self.waiting.is_empty()
             && let Some(&top) = self.order.first()

@@ -191,6 +191,12 @@ impl RunCursor {
         }
     }
 
+    /// Whether a step forward stays in the current block.
+    #[inline]
+    pub fn is_inside_block(&self) -> bool {
+        self.stage == Stage::Entry && !self.data.is_at_end()
+    }
+
     /// Forward: goes to the first entry of the next key, without reading the blocks between.
     pub fn skip_key(&mut self) -> Result<Walk> {
         let key = self.data.key().to_vec();

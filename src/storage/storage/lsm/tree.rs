@@ -42,8 +42,19 @@ struct Keys {
 
 struct Leaf {
     keys: Keys,
+    /// A bit for each slot. If it is set, the next entry is an older version of the same key. If not, it may still be one.
+    has_older: u64,
     previous: u32,
     next: u32,
+}
+
+impl Leaf {
+    #[inline]
+    fn insert(&mut self, memtable: &Memtable, slot: usize, key: &[u8], place: Place, has_older: bool) {
+        // Adding the upper bits to themselves shifts them by one.
+        self.has_older += ((self.has_older >> slot) + u64::from(has_older)) << slot;
+        self.keys.insert(memtable, slot, key, place);
+    }
 }
 
 struct Inner {
@@ -91,7 +102,7 @@ impl Tree {
         if let Some(last) = self.leaves.last_mut() {
             last.next = number;
         }
-        self.leaves.push(Box::new(Leaf { keys, previous, next: NO_PLACE }));
+        self.leaves.push(Box::new(Leaf { keys, has_older: 0, previous, next: NO_PLACE }));
         Some((first, number))
     }
 
@@ -119,19 +130,23 @@ impl Tree {
     ) -> (u32, bool) {
         self.generation += 1;
         if self.leaves.is_empty() {
-            self.leaves.push(Box::new(Leaf { keys: Keys::default(), previous: NO_PLACE, next: NO_PLACE }));
+            self.leaves.push(Box::new(Leaf {
+                keys: Keys::default(),
+                has_older: 0,
+                previous: NO_PLACE,
+                next: NO_PLACE,
+            }));
         }
         let mut path = Path::default();
         let run = run_of(key);
-        let replaced = |keys: &Keys, slot: usize| {
+        let replaces = |at: Timestamp, slot: usize| {
             // The first entry of a leaf stays, because an inner node has it as a bound.
-            let is_aborted = |at| slot > 0 && provisional.and_then(|all| all.get(at)) == Some(Resolution::Aborted);
-            keys.version_at(memtable, slot, key).filter(|&at| at == timestamp || is_aborted(at))
+            at == timestamp || slot > 0 && provisional.and_then(|all| all.get(at)) == Some(Resolution::Aborted)
         };
         // A split needs the path.
         let needs_no_split = |&(leaf, slot): &(u32, usize)| {
             let keys = &self.leaves[leaf as usize].keys;
-            keys.len < FAN_OUT || replaced(keys, slot).is_some()
+            keys.len < FAN_OUT || keys.version_at(memtable, slot, key).is_some_and(|at| replaces(at, slot))
         };
         let hinted = self.slot_in(near.unwrap_or(self.recent[run]), memtable, key, timestamp);
         let (leaf, slot) = hinted.filter(needs_no_split).unwrap_or_else(|| {
@@ -140,13 +155,14 @@ impl Tree {
             (leaf, self.leaves[leaf as usize].keys.lower_bound(memtable, key, timestamp))
         });
         self.recent[run] = leaf;
-        let keys = &mut self.leaves[leaf as usize].keys;
-        if let Some(at) = replaced(keys, slot) {
-            keys.places[slot] = Some(place);
+        let node = &mut *self.leaves[leaf as usize];
+        let older = node.keys.version_at(memtable, slot, key);
+        if let Some(at) = older.filter(|at| replaces(*at, slot)) {
+            node.keys.places[slot] = Some(place);
             return (leaf, at != timestamp);
         }
-        if keys.len < FAN_OUT {
-            keys.insert(memtable, slot, key, place);
+        if node.keys.len < FAN_OUT {
+            node.insert(memtable, slot, key, place, older.is_some());
             return (leaf, true);
         }
         let right = self.split_leaf(memtable, leaf, slot);
@@ -156,7 +172,7 @@ impl Tree {
             true => (right, slot - left_len),
             false => (leaf, slot),
         };
-        self.leaves[target as usize].keys.insert(memtable, at, key, place);
+        self.leaves[target as usize].insert(memtable, at, key, place, older.is_some());
         self.recent[run] = target;
         if let Some(first) = self.leaves[right as usize].keys.places[0] {
             self.add_child(memtable, &path, first, right);
@@ -199,7 +215,9 @@ impl Tree {
         let at = if slot == FAN_OUT { FAN_OUT } else { FAN_OUT / 2 };
         let keys = left.keys.split_off(memtable, at);
         let next = std::mem::replace(&mut left.next, right);
-        self.leaves.push(Box::new(Leaf { keys, previous: leaf, next }));
+        let has_older = left.has_older.checked_shr(at as u32).unwrap_or(0);
+        left.has_older &= u64::MAX >> (FAN_OUT - at);
+        self.leaves.push(Box::new(Leaf { keys, has_older, previous: leaf, next }));
         match self.leaves.get_mut(next as usize) {
             Some(next) => next.previous = right,
             None => self.last_leaf = right,
@@ -263,6 +281,37 @@ impl Tree {
     #[inline]
     pub fn next(&self, position: Position) -> Position {
         self.normal(Position { slot: position.slot + 1, ..position })
+    }
+
+    /// The entry after, if the leaf alone shows that it has another key. With `skips_older` it is the one after all versions of the
+    /// key. Also tells whether older versions are known to follow `position`.
+    #[inline]
+    pub fn next_key(&self, position: Position, skips_older: bool) -> (Option<(Position, Place)>, bool) {
+        let Some(leaf) = self.leaves.get(position.leaf as usize) else { return (None, false) };
+        let older = if skips_older { (leaf.has_older >> position.slot).trailing_ones() } else { 0 };
+        let (keys, slot) = (&leaf.keys, position.slot + older + 1);
+        let place = keys.places.get(slot as usize).copied().flatten();
+        let place = place.filter(|_| keys.heads[slot as usize] != keys.heads[position.slot as usize]);
+        (place.map(|place| (Position { slot, ..position }, place)), older > 0)
+    }
+
+    /// Those of [`Tree::neighbours`] that are not known to be old versions.
+    #[inline]
+    pub fn newest_neighbours(&self, position: Position) -> impl Iterator<Item = Place> {
+        let leaf = self.leaves.get(position.leaf as usize);
+        let mut slots = leaf.map_or(0, |leaf| (!leaf.has_older >> position.slot << position.slot) << 1);
+        std::iter::from_fn(move || {
+            let slot = slots.trailing_zeros() as usize;
+            slots &= slots.wrapping_sub(1);
+            *leaf?.keys.places.get(slot)?
+        })
+    }
+
+    /// The last version of the key at a position that is known to lie in the same leaf. `None` if they go on in the next leaf.
+    pub fn oldest_in_leaf(&self, position: Position) -> Option<Position> {
+        let leaf = self.leaves.get(position.leaf as usize)?;
+        let slot = position.slot + (leaf.has_older >> position.slot).trailing_ones();
+        ((slot as usize) < leaf.keys.len).then_some(Position { slot, ..position })
     }
 
     /// The entry before; `position` may stand behind the last.
