@@ -110,10 +110,13 @@ class Oracle:
         return Difference(kind if event.outcome.sqlstate or expected.sqlstate else 'result', f'{event}, PostgreSQL: {expected}')
 
     def may_be_pending_null_key(self, message: str) -> bool:
-        """Whether PostgreSQL refuses DDL for the pending events of a table that has been given a deferrable foreign key."""
+        """Whether PostgreSQL refuses DDL for the pending events of a table that has been given a deferred foreign key.
+
+        The failure has undone the rows, so their keys are unknown. `tests/sql/pending_checks.slt` covers those that are not NULL.
+        """
         table = re.search(r'"(\w+)" because it has pending trigger events', message)
         return table is not None and any(
-            re.search(rf'ALTER TABLE {table[1]} ADD [^;]*FOREIGN KEY [^;]*DEFERRABLE', sql) for sql in self.statements)
+            re.search(rf'ALTER TABLE {table[1]} ADD [^;]*FOREIGN KEY [^;]*INITIALLY DEFERRED', sql) for sql in self.statements)
 
     def judge_wait(self, event: Event, session: Session, blockers: list[Session]) -> Difference | Undecided:
         """PostgreSQL still waits where distdb has answered."""
