@@ -64,6 +64,10 @@ class Profile:
     def calls_of(self, callees: re.Pattern[str]) -> int:
         return sum(count for (_, callee), count in self.calls.items() if callees.match(callee))
 
+    def instructions_in(self, callees: re.Pattern[str]) -> int:
+        """All within functions that do not call each other."""
+        return sum(count for (_, callee), count in self.within.items() if callees.search(callee))
+
     def hot_kib(self, operations: int) -> int:
         """The code, in cache lines, that at least every fourth operation runs."""
         lines = {(file, address >> 6) for (file, address), count in self.addresses.items() if count >= operations / 4}

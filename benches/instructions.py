@@ -7,6 +7,7 @@ On one core it fails if a count exceeds that in instructions.json by 5 %. The re
 
 The counts of reads do not depend on a quiet machine; those of writes can vary by some percent.
 They leave out what an idle node does in the same time, the kernel, cache misses and waiting.
+The instructions of periodic work (metrics, sizes of partitions, the search for dead rows) are printed apart.
 The node runs on the portable back end, since valgrind cannot follow io_uring.
 """
 
@@ -34,6 +35,11 @@ KINDS = ["instructions", "allocations"]
 # Allocations vary with the speed of the machine, and more for an operation that waits for the log.
 READ_MARGIN, WRITE_MARGIN = 0.75, 5.0
 BACKGROUND = re.compile("TableBuilder::add|statistics::(sample|sketch)")
+# Timers start these every 5 or 10 seconds, whatever the rate of operations. On many cores valgrind is so slow that every run
+# meets some, and only a few hundred operations would share their cost.
+PERIODIC = re.compile(
+    r"::(Reading::sample_since|shard::monitor::metrics|(demand::measure|cleanup::deleted_in_memtable)::\{\{closure\}\})$"
+)
 SAMPLES = 2
 ATTEMPTS_MAX = 12
 SETTLE_SECONDS = 15
@@ -117,12 +123,16 @@ def profiles(options: argparse.Namespace, cores: int) -> Iterator[tuple[str, Pro
 def report(name: str, profile: Profile, operations: int, top: int) -> dict[str, float]:
     if not any(map(callgrind.ALLOCATES.match, profile.own)):
         sys.exit("the profile does not name the allocator's functions; use a program with symbols")
-    instructions = round(profile.own.total() / operations)
+    # It is negative if the idle node or the short run has met more of that work.
+    periodic = profile.instructions_in(PERIODIC)
+    instructions = round((profile.own.total() - periodic) / operations)
     allocations = round(profile.calls_of(callgrind.ALLOCATES) / operations, 1)
     copies, code = profile.calls_of(callgrind.COPIES) / operations, profile.hot_kib(operations)
     print(f"{name:16}{instructions:8} instructions {allocations:6} allocations {copies:4.0f} copies {code:4} KiB of code")
     layers = (f"{layer} {count / operations:.0f}" for layer, count in profile.by_layer().most_common(12))
     print(" " * 16, ", ".join(layers), flush=True)
+    if periodic:
+        print(" " * 16, f"periodic work {periodic / operations:.0f}, which only the total of instructions leaves out")
     for function, count in profile.own.most_common(top):
         print(f"{count / operations:24.0f} {callgrind.short(function)}")
     return {"instructions": instructions, "allocations": allocations}

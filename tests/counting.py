@@ -7,7 +7,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "benches"))
 from callgrind import ALLOCATES, Profile
-from instructions import over_budget, regressions
+from instructions import PERIODIC, over_budget, regressions
 
 DUMP = """ob=distdb
 fn=distdb::kv::get
@@ -39,6 +39,12 @@ class Counting(unittest.TestCase):
         profile.subtract_idle(Profile.parse(DUMP.splitlines(), seconds=4))
         self.assertEqual(profile.by_layer(), {"kv": 175, "allocator": 100})
         self.assertEqual(profile.calls_of(ALLOCATES), 2)
+
+    def test_only_whole_periodic_tasks_are_set_apart(self):
+        task = "distdb_shard::shard::demand::measure::{{closure}}"
+        for callee, expected in [(task, 200), (task + "::{{closure}}", 0), ("distdb::kv::put", 0)]:
+            profile = Profile.parse(DUMP.replace("mi_malloc_aligned", callee).splitlines())
+            self.assertEqual(profile.instructions_in(PERIODIC), expected, callee)
 
     def test_five_percent_more_instructions_fail(self):
         self.assertEqual(compared(10_499, 2), [])
