@@ -1,4 +1,4 @@
-//! How the members of a group stand, for whoever changes them or keeps them up to date.
+//! The progress of a group's replicas, as the leader needs it for membership changes and deferred appends.
 
 use super::entry::{Payload, ReplicaId, Term};
 use super::group::{Group, Role};
