@@ -99,6 +99,16 @@ features! {
     ClockPolls = 29, "clock_polls";
     /// A row program changes all rows whose primary keys begin with given values.
     PrefixChanges = 30, "prefix_changes";
+    /// Nodes report the rows that they have written, so that estimates and automatic `ANALYZE` cover the cluster.
+    SharedRowCounts = 31, "shared_row_counts";
+    /// One call locks many rows for a locking clause, and can skip those that are locked.
+    LockBatches = 32, "lock_batches";
+    /// A write under `READ COMMITTED` reports the rows that have changed, so that only those are evaluated again.
+    RowRechecks = 33, "row_rechecks";
+    /// Long values are stored apart from their rows.
+    LongValues = 34, "long_values";
+    /// `VACUUM FULL` removes dropped columns from stored rows.
+    ColumnErasure = 35, "column_erasure";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.
