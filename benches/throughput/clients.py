@@ -56,6 +56,10 @@ def sample(rate: float, p99_ms: float | None, cores: float) -> Sample:
     return Sample(rate, p99_ms, cores / rate * 1e6)
 
 
+def runs_per_second(output: str) -> float:
+    return float(re.findall(r"tps = ([\d.]+)", output)[0])
+
+
 @dataclass
 class Pgbench:
     """A script, or the built-in TPC-B-like one."""
@@ -66,6 +70,9 @@ class Pgbench:
     operations: int = 1
     # The share of the runs whose latency is logged, which costs the client time.
     logged: float = 0.1
+    # Runs per second. With it, a latency counts from the time at which the run was due.
+    rate: int | None = None
+    quantile: float = 0.99
 
     def command(self, server: Server, scale: int, seconds: int, folder: Path) -> list[str]:
         # Given as a file, the built-in script needs no query for the scale, which the floor could not answer.
@@ -74,6 +81,7 @@ class Pgbench:
         (folder / "script.sql").write_text(script)
         command = ["pgbench", "-n", "-M", "prepared", "-c", str(self.clients), "-j", "2", "-T", str(seconds)]
         command += [] if self.script else ["--max-tries=1000"]
+        command += [f"--rate={self.rate}"] if self.rate else []
         return [*command, "-s", str(scale), "-f", str(folder / "script.sql"), server.conninfo()]
 
     def run_beside(self, others: "Pgbench", server: Server, scale: int, seconds: int) -> Sample:
@@ -82,9 +90,12 @@ class Pgbench:
             process = start(others.command(server, scale, seconds + 1, Path(name)))
             try:
                 time.sleep(WARM_UP_SECONDS)
-                return replace(self.run(server, scale, seconds), cpu_us=None)
+                measured = self.run(server, scale, seconds)
             finally:
-                finish(process)
+                reached = runs_per_second(finish(process))
+        if others.rate and reached < 0.9 * others.rate:
+            raise Failure(f"the other clients made {reached:.0f} of {others.rate} runs a second")
+        return replace(measured, cpu_us=None)
 
     def run(self, server: Server, scale: int, seconds: int) -> Sample:
         return self.run_with_slowest_second(server, scale, seconds)[0]
@@ -95,12 +106,12 @@ class Pgbench:
             logging = ["-l", f"--log-prefix={folder / 'latencies'}", f"--sampling-rate={self.logged}"]
             process = start([*self.command(server, scale, seconds, folder), *logging])
             cores = busy_cores(server, seconds)
-            rate = float(re.findall(r"tps = ([\d.]+)", finish(process))[0]) * self.operations
+            rate = runs_per_second(finish(process)) * self.operations
             runs = [line.split() for log in folder.glob("latencies*") for line in log.read_text().splitlines()]
         if not all(fields[2].isdigit() for fields in runs):
             raise Failure("transactions have failed")
         latencies = sorted(int(fields[2]) for fields in runs)
-        whole = sample(rate, latencies[len(latencies) * 99 // 100] / 1000 if latencies else None, cores)
+        whole = sample(rate, latencies[int(len(latencies) * self.quantile)] / 1000 if latencies else None, cores)
         ended = Counter(int(fields[4]) for fields in runs)
         # The first and the last second are incomplete.
         inner = range(min(ended, default=0) + 1, max(ended, default=0))

@@ -14,10 +14,14 @@ PostgreSQL unless noted, which for three nodes has two streaming standbys and wa
   insert     a durable INSERT by 64 clients
   tpcb       pgbench's TPC-B-like transaction
   beside     one client scans 5 rows by key while four insert distant keys into the same table
+  queue      8 clients each add a job, and take the oldest with SKIP LOCKED
+  hot        8 clients each update one of 100 rows, and sum them all
+  log        INSERTs of 10 rows by 8 clients into a table with a serial key and two indexes
   tpcc       TPC-C without think times, all transactions; the consistency conditions are checked after the last turn
   sysbench   its load and five of its workloads by 16 clients, in transactions
   large      point reads, ordered reads and TPC-B on four times as much data as memory, on a single node
   sustained  INSERTs of 100 rows by four clients for ten minutes, with the slowest second, on a single node
+  tail       the p99.9 of 2,000 point reads a second beside 40,000 inserted rows a second, on a single node
   library    Node::get, Node::get_many and Node::scan from application threads, and shard-local calls on one core, beside RocksDB
   etcd       durable writes by the driver on three nodes, beside three members of etcd
   valkey     reads and durable writes by the driver on a single node, 128 in flight, beside Valkey
@@ -40,6 +44,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import clients
+import lasting
 import peers
 import report
 import servers
@@ -52,6 +57,7 @@ from statements import BY_INDEX, JOIN, ORDERED, READ, SCHEMA
 SHORT_SCAN = Pgbench("\\set a random(1, 19995)\nSELECT * FROM scanned WHERE id >= :a AND id < :a + 5;\n", 1, logged=1)
 DISTANT_INSERT = Pgbench("\\set id random(100000, 9000000000000000000)\nINSERT INTO scanned VALUES (:id, 'new');\n", 4)
 HUNDRED_ROWS = ", ".join(f"(:id::bigint + {n}, '{n:x>100}')" for n in range(100))
+SUSTAINED_TABLE = "CREATE TABLE sustained (id bigint PRIMARY KEY, value text NOT NULL)"
 SUSTAINED = Pgbench(f"\\set id random(1, 9000000000000000000)\nINSERT INTO sustained VALUES {HUNDRED_ROWS};\n", 4, 100, 1)
 # The rows of one unit of pgbench's scale, without indexes and compression.
 SCALE_MIB = 10
@@ -65,8 +71,8 @@ SCRIPTS = {
     "insert": ("Durable INSERT", Pgbench((ROOT / "benches" / "insert.sql").read_text(), 64, logged=0.25)),
     "tpcb": ("TPC-B-like", Pgbench(None, logged=1)),
 }
-SINGLE_ROWS = ["large", "sustained"]
-SQL_ROWS = ["load", *SCRIPTS, "beside", "tpcc", "sysbench", *SINGLE_ROWS]
+SINGLE_ROWS = ["large", "sustained", "tail"]
+SQL_ROWS = ["load", *SCRIPTS, "beside", *lasting.LOADS, "tpcc", "sysbench", *SINGLE_ROWS]
 ROWS = [*SQL_ROWS, "library", "etcd", "valkey"]
 KEYS = 20_000
 # A turn begins when the servers together use less than this part of a core, or after --settle.
@@ -181,6 +187,8 @@ class Run:
                 self.servers.remove(floor)
         if "beside" in rows:
             self.scans_beside_writers()
+        for load in (load for row, load in lasting.LOADS.items() if row in rows):
+            self.lasting_load(load)
         if "tpcc" in rows:
             self.measure("TPC-C, transactions", self.tpcc)
         if "sysbench" in rows:
@@ -193,6 +201,17 @@ class Run:
             self.larger_than_memory()
         if "sustained" in rows:
             self.sustained_writes()
+        if "tail" in rows:
+            self.reads_beside_ingest()
+
+    def lasting_load(self, load: lasting.Load) -> None:
+        self.each("CREATE TABLE", lambda server: clients.sql(server, *load.schema))
+        self.pgbench(load.title, load.script, 1)
+
+    def reads_beside_ingest(self) -> None:
+        reads, ingest = lasting.PACED_READS, dataclasses.replace(SUSTAINED, rate=400)
+        self.each("CREATE TABLE", lambda server: clients.sql(server, SUSTAINED_TABLE, *reads.schema))
+        self.measure(reads.title, lambda it, _: reads.script.run_beside(ingest, it, 1, self.options.tail_seconds))
 
     def scans_beside_writers(self) -> None:
         table = "CREATE TABLE scanned (id bigint PRIMARY KEY, value text)"
@@ -216,7 +235,7 @@ class Run:
         slowest, seconds = dict(whole), self.options.sustained_seconds
 
         def turn(server: Server) -> None:
-            clients.sql(server, "CREATE TABLE sustained (id bigint PRIMARY KEY, value text NOT NULL)")
+            clients.sql(server, SUSTAINED_TABLE)
             self.settle()
             samples = SUSTAINED.run_with_slowest_second(server, 1, seconds)
             whole[server.name], slowest[server.name] = ([sample] for sample in samples)
@@ -308,6 +327,7 @@ def parse() -> argparse.Namespace:
     add("--turns", type=positive, default=5)
     add("--seconds", type=positive, default=5, help="of each turn")
     add("--sustained-seconds", type=positive, default=600, help="of each server in the row sustained")
+    add("--tail-seconds", type=positive, default=30, help="of each turn in the row tail")
     add("--settle", type=float, default=10, help="the most seconds that a turn waits for the servers to be idle")
     add("--scale", type=positive, default=10, help="of pgbench")
     add("--warehouses", type=positive, default=4, help="of TPC-C")
@@ -337,7 +357,7 @@ def parse() -> argparse.Namespace:
     if options.cores > len(os.sched_getaffinity(0)):
         parser.error(f"--cores: this machine has {len(os.sched_getaffinity(0))}")
     if set(SINGLE_ROWS) & set(options.only) and "single" not in options.shapes:
-        parser.error("the rows large and sustained need the shape single; leave them out with --only")
+        parser.error("the rows large, sustained and tail need the shape single; leave them out with --only")
     return options
 
 
