@@ -107,8 +107,6 @@ features! {
     RowRechecks = 33, "row_rechecks";
     /// Long values are stored apart from their rows.
     LongValues = 34, "long_values";
-    /// `VACUUM FULL` removes dropped columns from stored rows.
-    ColumnErasure = 35, "column_erasure";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

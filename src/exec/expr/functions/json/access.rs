@@ -3,12 +3,15 @@
 use super::{
     JSON, JSONB,
     contains::{contains_at_top, left_column, right_column},
-    index_of, invalid,
+    index_of, invalid, member,
     outline::Outlined,
     raw::{Raw, Shape},
 };
 use crate::{
-    base::value::{ArrayBuilder, Value},
+    base::{
+        types::TypeKind,
+        value::{ArrayBuilder, Value},
+    },
     error::Result,
     sql::expr::{
         functions::{Call, rows_of, text},
@@ -82,12 +85,23 @@ fn rest(arguments: &[Value]) -> &[Value] {
     }
 }
 
+fn is_jsonb(call: &Call<'_>) -> bool {
+    call.types.first().is_some_and(|it| it.kind == TypeKind::Jsonb)
+}
+
+/// A member of the call's document, or of a part of it.
+fn member_of<'a>(call: &Call<'_>, object: Raw<'a>, name: &str) -> Result<Option<Raw<'a>>> {
+    if is_jsonb(call) { member::find(object, name) } else { object.member(name) }
+}
+
 fn find_field<'a>(call: &Call<'_>, arguments: &'a [Value]) -> Result<Option<Raw<'a>>> {
     let document = document(arguments)?;
-    let Some(index) = arguments.get(1).and_then(Value::as_integer) else { return document.member(text(arguments, 1)?) };
+    let Some(index) = arguments.get(1).and_then(Value::as_integer) else {
+        return member_of(call, document, text(arguments, 1)?);
+    };
     // PostgreSQL stores a jsonb scalar as an array of one element, and this operator shows it.
     let is_scalar = !matches!(document.shape(), Shape::Array | Shape::Object);
-    if is_scalar && call.types.first().is_some_and(|it| it.kind == crate::base::types::TypeKind::Jsonb) {
+    if is_scalar && is_jsonb(call) {
         return Ok(matches!(index, 0 | -1).then_some(document));
     }
     Ok(document.element(index))
@@ -133,7 +147,7 @@ fn follow(call: &Call<'_>, arguments: &[Value], shown: fn(Raw<'_>) -> Result<Val
     let mut current = document(reached.as_slice())?;
     for step in steps {
         let next = match (step.as_text(), current.shape()) {
-            (Some(step), Shape::Object) => current.member(step)?,
+            (Some(step), Shape::Object) => member_of(call, current, step)?,
             (Some(step), Shape::Array) => index_of(step).and_then(|index| current.element(index)),
             _ => None,
         };
@@ -153,8 +167,10 @@ fn at_path_text(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Whether a text is a key of an object, a string in an array, or the string itself.
 fn has(document: Raw<'_>, wanted: &str) -> Result<bool> {
-    let keys = document.members().map(|(key, _)| key);
-    for candidate in keys.chain(document.elements()).chain([document]) {
+    if document.shape() == Shape::Object {
+        return Ok(member::find(document, wanted)?.is_some());
+    }
+    for candidate in document.elements().chain([document]) {
         if candidate.shape() == Shape::String && candidate.unquoted()? == wanted {
             return Ok(true);
         }

@@ -7,6 +7,7 @@ pub(crate) mod access;
 pub(crate) mod build;
 mod contains;
 pub(crate) mod edit;
+mod member;
 pub mod outline;
 pub mod path;
 mod raw;

@@ -4,7 +4,7 @@
 //! routines run on it, and take less than three times the memory of values that are in use.
 
 use super::{
-    position_of,
+    member, position_of,
     raw::{Raw, Shape},
 };
 use crate::{
@@ -124,8 +124,7 @@ impl Outlined {
         let (mut low, mut high) = (0, if self.is_array() { 0 } else { self.outline.starts.len() / 2 });
         while low < high {
             let middle = low.midpoint(high);
-            let other = self.part(2 * middle).unquoted()?;
-            match (other.len(), &*other).cmp(&(name.len(), name)) {
+            match member::compare(self.part(2 * middle), name)? {
                 Ordering::Less => low = middle + 1,
                 Ordering::Equal => return Ok(Some(self.shared(2 * middle + 1))),
                 Ordering::Greater => high = middle,

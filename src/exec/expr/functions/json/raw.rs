@@ -63,12 +63,19 @@ impl<'a> Raw<'a> {
         let mut rest = if self.shape() == shape { &self.0[1..] } else { "" };
         std::iter::from_fn(move || {
             rest = rest.trim_start_matches([' ', '\t', '\n', '\r', ',', ':']);
-            let (value, after) = rest.split_at_checked(value_length(rest.as_bytes()))?;
-            fiber::charge(10 + value.len());
-            steps::count(value.len());
-            rest = after;
-            (!value.is_empty()).then_some(Raw(value))
+            let part = Raw(rest).part_at(0)?;
+            rest = &rest[part.0.len()..];
+            Some(part)
         })
+    }
+
+    /// The name or value that begins at an offset; `None` at a closing bracket.
+    pub fn part_at(self, offset: usize) -> Option<Raw<'a>> {
+        let rest = self.0.get(offset..)?;
+        let part = rest.get(..value_length(rest.as_bytes()))?;
+        fiber::charge(10 + part.len());
+        steps::count(part.len());
+        (!part.is_empty()).then_some(Raw(part))
     }
 
     /// The value of a member. Of equal names in a `json` value the last one counts.
@@ -115,21 +122,33 @@ impl<'a> Raw<'a> {
 
 /// The length of the value at the start of the bytes; 0 at a closing bracket.
 fn value_length(bytes: &[u8]) -> usize {
-    let (mut depth, mut at) = (0_usize, 0);
-    while let Some(byte) = bytes.get(at) {
-        match byte {
-            b'"' => at = string_end(bytes, at + 1),
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' | b',' | b' ' | b'\t' | b'\n' | b'\r' if depth == 0 => return at,
-            b']' | b'}' => depth -= 1,
-            _ => {}
+    let ends_scalar = |byte: &u8| matches!(byte, b']' | b'}' | b',' | b' ' | b'\t' | b'\n' | b'\r');
+    match bytes.first() {
+        Some(b'"') => bytes.len().min(string_end(bytes, 1) + 1),
+        Some(b'[') => bracketed_length(bytes, b'[', b']'),
+        Some(b'{') => bracketed_length(bytes, b'{', b'}'),
+        _ => bytes.iter().position(ends_scalar).unwrap_or(bytes.len()),
+    }
+}
+
+/// Jumps from bracket to bracket. The number of quotes on the way tells whether one is inside a string.
+fn bracketed_length(bytes: &[u8], open: u8, close: u8) -> usize {
+    let (mut depth, mut at) = (1_usize, 1);
+    while let Some(offset) = bytes.get(at..).and_then(|rest| memchr::memchr3(open, close, b'\\', rest)) {
+        let is_in_string = memchr::memchr_iter(b'"', &bytes[at..at + offset]).count() % 2 == 1;
+        at += offset;
+        if is_in_string {
+            at = string_end(bytes, at);
+        } else if bytes[at] == open {
+            depth += 1;
+        } else if depth == 1 {
+            return at + 1;
+        } else {
+            depth -= 1;
         }
         at += 1;
-        if depth == 0 && matches!(byte, b'"' | b']' | b'}') {
-            break;
-        }
     }
-    at.min(bytes.len())
+    bytes.len()
 }
 
 /// The position of the quote that closes a string whose contents start at `at`.

@@ -4,6 +4,7 @@
 
 mod evaluate;
 mod parse;
+mod projection;
 pub mod query;
 pub(crate) mod search;
 
@@ -44,7 +45,8 @@ fn is_silent(arguments: &[Value]) -> bool {
 
 /// The items that the path selects; `None` after an error that is suppressed.
 fn items(call: &Call<'_>, arguments: &[Value], is_silent: bool) -> Result<Option<Vec<Json>>> {
-    let (document, path) = (parsed(arguments, 0)?, parse::parse(text(arguments, 1)?)?);
+    let path = parse::parse(text(arguments, 1)?)?;
+    let document = projection::parse_for(&path, text(arguments, 0)?)?;
     let variables = if arguments.len() > 2 { parsed(arguments, 2)? } else { Json::Object(Vec::new()) };
     if !matches!(variables, Json::Object(_)) {
         return Err(invalid("\"vars\" argument is not an object"));
