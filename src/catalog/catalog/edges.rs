@@ -93,6 +93,11 @@ impl Catalog {
         self.objects.holders.get(&part).copied()
     }
 
+    /// The holders, in all databases, of the parts with a name. [`Catalog::relation`] finds indexes and keys.
+    pub fn holders_of_name(&self, name: &str) -> impl Iterator<Item = u32> + use<'_> {
+        self.objects.holders_by_name.get(&name.into())
+    }
+
     /// The table of an index, constraint or trigger.
     pub fn table_of_part(&self, part: u32) -> Option<&Arc<Table>> {
         self.table(TableId(self.holder_of(part)?))
@@ -215,9 +220,16 @@ impl Catalog {
             let parts = catalog.parts_of(holder).iter().map(|part| part.oid).collect();
             [parts, catalog.stored_edges(holder).iter().map(|edge| edge.on.oid).collect()]
         };
-        let [old_parts, old_used] = links(self);
+        let names = |catalog: &Catalog| -> BTreeSet<Arc<str>> {
+            let parts = catalog.parts_of(holder).into_iter();
+            parts.filter(|it| !matches!(it.kind, PartKind::Index | PartKind::Key)).map(|it| it.name.into()).collect()
+        };
+        let ([old_parts, old_used], old_names) = (links(self), names(self));
         change(self);
-        let [parts, used] = links(self);
+        let ([parts, used], new_names) = (links(self), names(self));
+        for name in new_names.symmetric_difference(&old_names) {
+            self.objects.holders_by_name.set(name.clone(), holder, new_names.contains(name));
+        }
         for gone in old_parts.difference(&parts) {
             self.objects.holders.remove(gone);
             self.objects.comments.remove(gone);

@@ -79,6 +79,8 @@ pub(super) struct Objects {
     pub users: OidSets<u32>,
     /// Derived: the table, view or domain that an index, constraint or trigger belongs to.
     pub holders: Map<u32, u32>,
+    /// Derived: the same by the names of the parts that are not relations.
+    pub holders_by_name: OidSets<Arc<str>>,
 }
 
 impl Entry {
@@ -301,6 +303,12 @@ impl Catalog {
     pub fn comment(&self, on: Address) -> Option<&str> {
         let texts = &self.objects.comments.get(&on.oid)?.texts;
         texts.iter().find(|(column, _)| *column == on.column).map(|(_, text)| text.as_str())
+    }
+
+    /// The object and those of its columns that have a comment.
+    pub fn commented(&self, oid: u32) -> impl Iterator<Item = Address> {
+        let texts = self.objects.comments.get(&oid).into_iter().flat_map(|row| &row.texts);
+        texts.map(move |(column, _)| Address { oid, column: *column })
     }
 
     /// The comments of all databases.

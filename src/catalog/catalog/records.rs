@@ -99,7 +99,12 @@ impl Catalog {
 
     /// All tables but the built-in ones and the companions of salted tables.
     pub fn user_tables(&self) -> impl Iterator<Item = &Arc<Table>> {
-        self.tables().filter(|table| !self.is_built_in(table) && !table.is_companion() && !self.is_divergent_ops(table))
+        self.tables().filter(|table| self.is_user_table(table))
+    }
+
+    /// Whether it is one of [`Catalog::user_tables`].
+    pub fn is_user_table(&self, table: &Table) -> bool {
+        !self.is_built_in(table) && !table.is_companion() && !self.is_divergent_ops(table)
     }
 
     /// Whether a schema exists only to hold the built-in table.

@@ -30,7 +30,7 @@ use crate::{
         quorum::{Consistency, Quorums},
     },
     rpc::calls::{self, CommitResult, KeyValue},
-    txn::{ReadView, TableUse},
+    txn::{Counts, ReadView, TableUse},
 };
 use std::{cell::RefCell, collections::BTreeMap, future::pending, rc::Rc, time::Duration};
 
@@ -244,6 +244,7 @@ async fn write(kv: &Kv, restore: StorageId, table: TableId, index: IndexId, rows
         by_tablet.entry(keyspace.tablet_at(&position)).or_default().push((key, row.value.to_vec()));
         kv.router().env().yield_if_needed().await;
     }
+    let inserted = by_tablet.values().map(|rows| rows.len() as u64).sum();
     let written = if table.is_multi() {
         merge_records(kv, table, by_tablet.into_values().flatten()).await
     } else {
@@ -253,6 +254,8 @@ async fn write(kv: &Kv, restore: StorageId, table: TableId, index: IndexId, rows
     if written.is_err() {
         // A partition may have moved.
         kv.control().try_refresh_catalog().await;
+    } else if index == IndexId::PRIMARY {
+        kv.router().tablets().own().changed().add_batch(table.storage, Counts { inserted, ..Counts::default() });
     }
     written
 }

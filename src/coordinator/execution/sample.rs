@@ -35,17 +35,18 @@ pub async fn catalog_with_sizes(execution: &mut Execution<'_>) -> Result<Catalog
     tell_now(&execution.connection.core).await?;
     let current = execution.connection.catalog();
     let mut sized = Catalog::clone(&current);
-    // A node of a cluster counts only the writes to the tablets that it leads.
+    // A cluster does not count the rows of small tables.
     let counts_all = !execution.connection.core.shard.router().has_other_nodes()
         && execution.connection.kv().is_none_or(|open| open.participants().is_empty());
     let mut unknown = Vec::new();
     for table in current.user_tables() {
         let rows = execution.connection.core.live.rows(&current, table);
+        let is_counted = counts_all && !table.is_multi() && !table.id.is_temporary();
         match (current.statistics(table).filter(|known| known.rows > 0.0), rows) {
             (Some(known), Some(rows)) if rows != known.rows => {
                 sized.put_statistics(TableStatistics { rows, ..TableStatistics::clone(known) });
             }
-            (None, _) if !counts_all || rows.is_some_and(|rows| rows > 0.0) => unknown.push(table),
+            (None, _) if !is_counted || rows.is_some_and(|rows| rows > 0.0) => unknown.push(table),
             _ => {}
         }
     }

@@ -26,7 +26,10 @@ pub async fn analyze(execution: &mut Execution<'_>, asked: &[AnalyzeTable], verb
         [] => all_tables(&catalog, execution.connection.database),
         asked => asked.to_vec(),
     };
-    tell_now(&execution.connection.core).await?;
+    // This updates the counts of the other tables too, which is not worth calls to other nodes.
+    if !execution.connection.core.shard.router().has_other_nodes() {
+        tell_now(&execution.connection.core).await?;
+    }
     // A retry rolls back, which must not undo the statements before this one.
     let may_retry = execution.connection.transaction.is_none();
     let mut found = Vec::with_capacity(tables.len());

@@ -35,9 +35,13 @@ use std::{
 /// Starts counting the rows written on this core, and on the first core the automatic ANALYZE.
 pub fn start_auto_analyze(core: &Rc<Core>) {
     let catalog = core.shard.catalog();
-    core.live.start(&catalog);
-    let live = core.live.clone();
-    core.shard.on_row_counts(Rc::new(move |counts| live.add(counts)));
+    core.live.start(&catalog, core.shard.tablets().local_id().is_none());
+    let receiver = Rc::downgrade(core);
+    core.shard.on_row_counts(Rc::new(move |counts| {
+        if let Some(core) = receiver.upgrade() {
+            core.live.add(&core.shard.catalog(), counts);
+        }
+    }));
     let env = core.shard.env();
     env.spawn(TaskClass::Background, report_row_counts(Rc::downgrade(core))).detach();
     if core.shard.id() == ShardId(0) {
@@ -55,6 +59,7 @@ const REST_FACTOR: u32 = 30;
 /// Analyzes tables that have changed much. `unknown` have never been analyzed.
 async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
     let mut analyzed: HashMap<TableId, Duration> = HashMap::default();
+    let mut due_since: HashMap<(TableId, Option<u64>), Duration> = HashMap::default();
     let mut rested_at = Duration::ZERO;
     loop {
         let Some(here) = core.upgrade().filter(|core| !core.stopping.get()) else { return };
@@ -64,7 +69,13 @@ async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
         let now = env.now();
         let is_due = |table: &&Arc<Table>| unknown.contains(&table.id) || live.is_due(&catalog, table);
         let due: Vec<TableId> = catalog.user_tables().filter(is_due).map(|table| table.id).collect();
-        let pauses = |table: &TableId| analyzed.get(table).is_some_and(|at| now < *at + PAUSE);
+        let key = |id: TableId| (id, catalog.table(id).and_then(|it| catalog.statistics(it)).map(|it| it.version));
+        due_since = due.iter().map(|id| (key(*id), due_since.get(&key(*id)).copied().unwrap_or(now))).collect();
+        let delay = delay_of_node(&here);
+        let pauses = |table: &TableId| {
+            analyzed.get(table).is_some_and(|at| now < *at + PAUSE)
+                || !unknown.contains(table) && due_since.get(&key(*table)).is_some_and(|at| now < *at + delay)
+        };
         let (later, mut ready): (Vec<TableId>, Vec<TableId>) = due.into_iter().partition(pauses);
         // Those that have waited longest go first, so that none starves.
         ready.sort_by_key(|table| analyzed.get(table).copied());
@@ -94,6 +105,13 @@ async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
             false => env.sleep(PAUSE / 4).await,
         }
     }
+}
+
+/// All nodes hear the same counts. The first analyzes at once, and the others only if it has not, as after its restart.
+fn delay_of_node(core: &Core) -> Duration {
+    let (control, own) = (core.shard.control(), core.shard.router().node());
+    let before = control.topology().members.keys().filter(|node| **node < own && !control.misses(**node)).count();
+    2 * PAUSE * before as u32
 }
 
 async fn analyze_in_background(core: &Rc<Core>, table: TableId) -> Result<()> {

@@ -53,6 +53,15 @@ pub struct Driver {
     context: Arc<Context>,
 }
 
+/// Keeps the rows that ANALYZE reads from being added to its result once more.
+fn note_sample(tablet: &TabletContext, plan: &crate::sql::plan::Node, view: &ReadView) {
+    if let crate::sql::plan::Node::Sample { input, .. } = plan
+        && let Some(scan) = crate::sql::plan::first_scan(input)
+    {
+        crate::txn::Changed::note_sample(&tablet.transactions, view.transaction, scan.table.storage);
+    }
+}
+
 impl Driver {
     /// Makes the transaction it writes for known; nothing is read yet. The tablet was confirmed to be led here.
     pub fn new(tablet: TabletContext, request: FragmentRequest) -> Result<Driver> {
@@ -62,6 +71,7 @@ impl Driver {
             Rc::new(move || env.now()) as execute::Clock
         });
         let executor = Executor::within(&plan, context.clone(), tablet.fragments.scratch().budget().clone(), clock)?;
+        note_sample(&tablet, &plan, &view);
         let scratch = tablet.fragments.scratch().file(context.temporary_bytes_max);
         let (mut sources, mut scanned) = (Vec::new(), Vec::new());
         for source in executor.sources() {
@@ -214,7 +224,7 @@ impl Driver {
         }
         loop {
             if let Some(modifier) = &mut self.modifier
-                && let Some(returned) = modifier.change_more().await?
+                && let Some(returned) = modifier.change_more().await.map_err(|error| modifier.explain(error))?
             {
                 return Ok(Some(returned));
             }

@@ -344,7 +344,7 @@ impl Shard {
                 Ok(CoreReply::RedirectPeer(()))
             }
             CoreRequest::ReportRowCounts(_) => {
-                self.report_row_counts().await;
+                boxed(super::row_counts::report(&self)).await;
                 Ok(CoreReply::ReportRowCounts(()))
             }
             CoreRequest::GetMetrics(_) => {
@@ -449,20 +449,6 @@ impl Shard {
 
     fn require_replicas(&self) -> Result<&crate::tablet::raft::Replicas> {
         self.tablets().raft().ok_or_else(|| Error::internal("a single node was sent a call for replicas"))
-    }
-
-    /// Tells all cores what was written on this one since the last report.
-    async fn report_row_counts(&self) {
-        let storages = self.transactions().changed().take().into_iter().map(|(storage, counts)| {
-            let Counts { inserted, updated, deleted } = counts;
-            StorageRowCounts { storage: storage.0, inserted, updated, deleted }
-        });
-        let counts = Proto(RowCounts { storages: storages.collect() });
-        for core in self.router().cores().filter(|_| !counts.0.storages.is_empty()) {
-            if let Err(error) = self.router().call_core(core, calls::AddRowCounts { counts: counts.clone() }).await {
-                tracing::debug!(%error, %core, "a core did not hear how many rows were written");
-            }
-        }
     }
 
     fn add_row_counts(&self, counts: RowCounts) {

@@ -19,6 +19,8 @@ mod lock_tests;
 mod monitor;
 mod partition_size;
 mod pauses;
+#[doc(hidden)]
+pub mod row_counts;
 mod server;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -94,6 +94,8 @@ impl Follower {
             horizon_limit,
             is_horizon_moving: Cell::new(false),
         });
+        let weak = Rc::downgrade(&retained);
+        retained.retention.later.set_source(move || weak.upgrade().map(|it| it.later_horizons()).unwrap_or_default());
         // Before anything is applied: that fills memtables, which may be sealed.
         let shared = retained.clone();
         lsm.on_flush(Rc::new(move || shared.for_flush()));
@@ -335,7 +337,7 @@ impl Follower {
             record: RefCell::new(Vec::new()),
             no_versions: Rc::new([]),
             statistics: common.counters.clone(),
-            changed: Default::default(),
+            changed: common.changed.clone(),
             settled: Default::default(),
             edges: Default::default(),
             closed: Cell::new(false),

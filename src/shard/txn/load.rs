@@ -18,8 +18,9 @@
 
 use super::{
     Failure, TableUse, Transactions,
-    failure::gone,
+    failure::{gone, stale},
     gate::Gate,
+    long_values::Splitter,
     pending::{HashedMap, Pending, key_hash},
     record::Encoder,
     state::{Counters, Open},
@@ -27,7 +28,9 @@ use super::{
     write_lock::WriteLock,
 };
 use crate::{
-    base::{boxed::boxed, ids::TransactionId, lock_mode::LockMode, pack::Pack, time::Timestamp},
+    base::{
+        boxed::boxed, ids::TransactionId, lock_mode::LockMode, pack::Pack, row::long::storage_of_row, time::Timestamp,
+    },
     cluster::proto::PendingLoad,
     error::Error,
     storage::lsm::{Bulk, BulkRow, Look, Newest, Resolution, Sstable, View},
@@ -239,7 +242,9 @@ impl Transactions {
 
     /// Does ahead what an installation can do without waiting for others.
     async fn make_ready(&self, writer: &Writer) -> Result<(), Failure> {
-        let bulk = writer.open(&mut self.0.state.borrow_mut())?.load.bulk.take();
+        // The next leader may still inherit the bulk, and needs its rows whole.
+        let bulk =
+            writer.open(&mut self.0.state.borrow_mut())?.load.bulk.take_if(|it| !Splitter(self).concerns_bulk(it));
         let Some(mut bulk) = bulk else { return Ok(()) };
         self.arrange(&mut bulk).await?;
         let look = match self.look(writer.transaction, &bulk, None).await {
@@ -268,14 +273,18 @@ impl Transactions {
         holders.any(|holder| holder != transaction) || state.pending.on_key(key, others).is_some()
     }
 
-    /// Sorts a bulk, and returns the SSTables that have to be logged for it.
-    async fn arrange(&self, bulk: &mut Bulk) -> Result<Vec<Sstable>, Failure> {
-        let env = &self.0.env;
-        if let Some(twice) = bulk.sort(env).await {
+    async fn sort(&self, bulk: &mut Bulk) -> Result<(), Failure> {
+        if let Some(twice) = bulk.sort(&self.0.env).await {
             let failure = Failure::Duplicate { key: twice.key.to_vec(), is_newer: false }.of_row(twice.number.into());
             return Err(self.conflicts(failure));
         }
-        bulk.arrange(env).await;
+        Ok(())
+    }
+
+    /// Sorts a bulk, and returns the SSTables that have to be logged for it.
+    async fn arrange(&self, bulk: &mut Bulk) -> Result<Vec<Sstable>, Failure> {
+        self.sort(bulk).await?;
+        bulk.arrange(&self.0.env).await;
         Ok(if self.0.journal.is_replicated() { self.0.lsm.build_sstables(bulk).await } else { Vec::new() })
     }
 
@@ -303,6 +312,7 @@ impl Transactions {
         if !load.packs.is_empty() && load.bytes > self.0.options.load_bytes_min && open.buffer.is_empty() {
             let bulk = load.bulk.get_or_insert_with(|| Bulk::new(self.draw()));
             for pack in load.packs.drain(..) {
+                open.written.count_pack(&pack);
                 bulk.take(pack)?;
             }
             load.bytes = bulk.bytes();
@@ -351,6 +361,14 @@ impl Transactions {
                 Begun::Bulk(bulk, look, turn) => break (bulk, look, turn),
             }
         };
+        let mut compared_at = None;
+        if Splitter(self).concerns_bulk(&bulk) {
+            self.sort(&mut bulk).await?;
+            let (snapshot, own) = self.seen_by(transaction)?;
+            compared_at = bulk.entries().any(|it| !it.insert && storage_of_row(it.key).is_some()).then_some(snapshot);
+            let split = boxed(Splitter(self).split_bulk(&bulk, &View { snapshot, own })).await?;
+            (bulk, look) = (split, None);
+        }
         let sstables = self.arrange(&mut bulk).await?;
         self.0.lsm.room_for_bulk().await?;
         let mut hashes = None;
@@ -375,6 +393,10 @@ impl Transactions {
                     self.get_over(writer, stop).await?;
                 }
             }
+        }
+        // A later snapshot lets newer versions pass the check, which may have other long values.
+        if compared_at.is_some() && compared_at < Some(self.seen_by(transaction)?.0) {
+            return Err(self.conflicts(stale()));
         }
         debug_assert!(bulk.at() == turn.at, "a bulk is installed under its own name");
         self.install_now(transaction, bulk)?;

@@ -59,6 +59,7 @@ mod gate;
 mod guard;
 mod handover;
 mod history_floor;
+mod horizons;
 mod image;
 mod ingest;
 mod journal;
@@ -68,6 +69,7 @@ mod load;
 mod lock_keys;
 mod lock_names;
 mod locks;
+mod long_values;
 mod newest_catalog;
 mod obstacle;
 mod offline;
@@ -92,6 +94,7 @@ mod sample;
 mod scan;
 mod schema;
 mod sequencer;
+pub(crate) mod skipping;
 mod spill;
 mod state;
 mod step_down;
@@ -121,6 +124,7 @@ pub use follower::Follower;
 pub use guard::Writers;
 pub use handover::{Pause, Readers};
 pub use history_floor::HistoryFloor;
+pub use horizons::Horizons;
 pub use journal::{Acknowledgement, Group, Journal, Replicated};
 pub use load::LoadStep;
 pub use lock_keys::{KeyState, LockRequest};
@@ -286,19 +290,22 @@ pub struct Common {
     readable: Rc<schema::ReadableVersions>,
     /// Of all tablets together, so that the counts outlast a change of leaders.
     counters: Rc<state::Counters>,
+    changed: Rc<Changed>,
 }
 
 impl Common {
     /// A core that reads nothing yet.
     pub fn new(env: Env, shard: ShardId, options: Options, sequencer: Arc<Sequencer>, catalog: Arc<Catalog>) -> Common {
         let snapshots = Snapshots::new(sequencer.clone(), shard);
+        let catalog = Rc::new(RefCell::new(catalog));
         Common {
             env,
             shard,
             options,
             sequencer,
             snapshots,
-            catalog: Rc::new(RefCell::new(catalog)),
+            changed: Rc::new(Changed::new(catalog.clone())),
+            catalog,
             moves: Rc::default(),
             readable: Rc::default(),
             counters: Rc::default(),
@@ -334,7 +341,7 @@ struct Inner {
     /// The empty list of own versions, which nearly every view has.
     no_versions: Rc<[Timestamp]>,
     statistics: Rc<state::Counters>,
-    changed: Changed,
+    changed: Rc<Changed>,
     /// Versions in the tree that were open are so no more, or a statement that waits for one is over.
     settled: Signal,
     /// Who waits for which of them.
@@ -355,7 +362,7 @@ impl Transactions {
         self.0.shard
     }
 
-    /// Rows written here lately.
+    /// Rows written on this core lately.
     pub fn changed(&self) -> &Changed {
         &self.0.changed
     }
@@ -442,6 +449,12 @@ impl Transactions {
         self.0.snapshots.begin()
     }
 
+    /// The open snapshots of the core.
+    #[inline]
+    pub fn snapshots(&self) -> &Rc<Snapshots> {
+        &self.0.snapshots
+    }
+
     /// Opens a snapshot of the past, if the node keeps that history.
     pub fn begin_past_snapshot(&self, at: Timestamp) -> Option<Snapshot> {
         self.0.snapshots.begin_past(at)
@@ -476,6 +489,12 @@ impl Transactions {
         Ok(())
     }
 
+    /// Fails with 72000 if the horizon of a key's database has passed the snapshot.
+    #[inline]
+    pub(super) fn admit_key(&self, snapshot: Timestamp, key: &[u8]) -> Result<(), Failure> {
+        if snapshot < self.0.retained.retention.later.applied(key) { Err(failure::snapshot_too_old()) } else { Ok(()) }
+    }
+
     /// Fails when no timestamp can be drawn for a write.
     fn check_clock(&self) -> Result<(), Failure> {
         if self.0.sequencer.has_ended() { Err(out_of_timestamps().into()) } else { self.check_epoch() }
@@ -486,7 +505,7 @@ impl Transactions {
         if !self.0.sequencer.is_exhausted(|| self.0.env.now()) {
             return Ok(());
         }
-        let message = "no timestamps are left: the system partition has not been heard of for a while";
+        let message = "no timestamps are left: the system tablet has not been heard of for a while";
         let error = Error::new(SqlState::CANNOT_CONNECT_NOW, message);
         Err(error.with_hint("Run the transaction again.").into())
     }

@@ -6,6 +6,7 @@ use super::{
     selectivity::{self, Facts, column_under_casts},
     series_length, system_estimates,
     tree::{Id, Operator, Plan, Scan},
+    unsampled::Growth,
 };
 use crate::{
     base::{fiber, value::Value},
@@ -401,6 +402,10 @@ pub fn stored<'k>(table: &Table, column: usize, known: &'k dyn Statistics) -> Op
     Some(Facts {
         found,
         distinct: statistics::distinct(known, table, column),
+        growth: known
+            .analyzed(table)
+            .map(|then| Growth::of(then.rows, statistics::rows(known, table)))
+            .unwrap_or_default(),
         not_null,
         is_in_key_expression,
         has_hidden_values: found.is_some() && known.hides_values(table, column),

@@ -70,6 +70,7 @@ mod tree;
 mod unions;
 mod unnest;
 mod unnest_lateral;
+mod unsampled;
 mod unused_joins;
 mod work;
 mod zoned_bounds;

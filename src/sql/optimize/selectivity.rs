@@ -9,6 +9,7 @@ use super::{
     candidates::{Kind, text_prefix},
     current_time, indexed_expressions,
     key_value::{is_constant, key_value},
+    unsampled::Growth,
     zoned_bounds,
 };
 use crate::sql::plan::{expressions::needs_coordinator, search::is_search, statistics::Statistics};
@@ -56,6 +57,7 @@ pub struct Facts<'a> {
     pub found: Option<&'a ColumnStatistics>,
     /// Different values.
     pub distinct: f64,
+    pub growth: Growth,
     pub not_null: bool,
     /// A key expression of an index reads it.
     pub is_in_key_expression: bool,
@@ -104,14 +106,15 @@ pub fn of_all(parts: &[Expr], known: Known<'_, '_>) -> f64 {
         fiber::charge(ends.len());
         let mut of_range = end.selectivity;
         let others = ends.iter().position(|other| end.is_opposite(other));
-        if let Some(other) = others.map(|place| ends.swap_remove(place)) {
+        let other = others.map(|place| ends.swap_remove(place));
+        if let Some(other) = &other {
             of_range = if end.guessed || other.guessed {
                 RANGE
             } else {
                 (end.selectivity + other.selectivity - end.present).max(SAMPLED_MIN)
             };
         }
-        selectivity *= of_range;
+        selectivity *= of_range.max(end.unsampled(other.as_ref(), known).unwrap_or(0.0));
     }
     selectivity.clamp(0.0, 1.0)
 }
@@ -127,9 +130,23 @@ struct End {
     present: f64,
     /// Nothing is known of the value or the column.
     guessed: bool,
+    /// The value as key bytes, if it was compared with the statistics.
+    key: Option<Vec<u8>>,
 }
 
 impl End {
+    /// Part of the rows that are expected between it and the opposite end, although the sample has none.
+    fn unsampled(&self, opposite: Option<&End>, known: Known<'_, '_>) -> Option<f64> {
+        let own = Some(self.key.as_deref()?);
+        let other = match opposite {
+            Some(end) => Some(end.key.as_deref()?),
+            None => None,
+        };
+        let (low, high) = if self.upper { (other, own) } else { (own, other) };
+        let facts = known(self.column)?;
+        Some(self.present * facts.growth.in_range(facts.found?, low, high))
+    }
+
     fn is_opposite(&self, other: &End) -> bool {
         (self.column, self.is_computed) == (other.column, other.is_computed) && self.upper != other.upper
     }
@@ -142,7 +159,7 @@ fn end_of(part: &Expr, known: Known<'_, '_>) -> Option<End> {
             (column_under_casts(text)?, matches!(operator, Comparison::Less | Comparison::LessOrEqual));
         let (present, found) = (known(column)?.present(), tried(part, known));
         let (selectivity, guessed) = (found.unwrap_or(UNKNOWN), found.is_none());
-        return Some(End { column, is_computed: false, upper, selectivity, present, guessed });
+        return Some(End { column, is_computed: false, upper, selectivity, present, guessed, key: None });
     }
     let Some((column, value, operator)) = sides(part) else { return computed_end(part, known) };
     let (upper, inclusive) = match operator {
@@ -153,10 +170,10 @@ fn end_of(part: &Expr, known: Known<'_, '_>) -> Option<End> {
         _ => return None,
     };
     let facts = known(column)?;
-    let below = facts.found.and_then(|found| {
-        let bytes = key_bytes(value, &facts)?;
+    let key = key_bytes(value, &facts);
+    let below = facts.found.zip(key.as_ref()).map(|(found, bytes)| {
         // Not above an excluded lower end are the values at it.
-        Some(fraction_below(found, &bytes, if upper { inclusive } else { !inclusive }))
+        fraction_below(found, bytes, if upper { inclusive } else { !inclusive })
     });
     let present = facts.present();
     let selectivity = match below {
@@ -165,7 +182,7 @@ fn end_of(part: &Expr, known: Known<'_, '_>) -> Option<End> {
         None => UNKNOWN,
     };
     let (selectivity, guessed) = (selectivity.clamp(0.0, 1.0), below.is_none());
-    Some(End { column, is_computed: false, upper, selectivity, present, guessed })
+    Some(End { column, is_computed: false, upper, selectivity, present, guessed, key })
 }
 
 /// One end of a range of an indexed expression.
@@ -183,7 +200,7 @@ fn computed_end(part: &Expr, known: Known<'_, '_>) -> Option<End> {
     };
     let (column, found) = (indexed_expressions::first_column(operand, known)?, tried(part, known));
     let (selectivity, guessed) = (found.unwrap_or(UNKNOWN), found.is_none());
-    Some(End { column, is_computed: true, upper, selectivity, present: known(column)?.present(), guessed })
+    Some(End { column, is_computed: true, upper, selectivity, present: known(column)?.present(), guessed, key: None })
 }
 
 /// A column compared with a constant, the column on the left.
@@ -333,7 +350,7 @@ pub fn equal(facts: &Facts<'_>, value: &Expr) -> f64 {
     }
     let Some(found) = facts.found else { return 1.0 / facts.distinct.max(1.0) };
     match key_bytes(value, facts) {
-        Some(bytes) => equal_bytes(found, facts.distinct, &bytes),
+        Some(bytes) => equal_bytes(found, facts.distinct, &bytes).max(facts.growth.at_value(found, &bytes)),
         // Some value that comes with the run: an average one.
         None => facts.present() / facts.distinct.max(1.0),
     }

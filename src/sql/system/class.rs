@@ -62,9 +62,12 @@ pub fn indexes(table: &Table) -> impl Iterator<Item = (&str, Cow<'_, Index>)> {
 /// All relations that a session sees.
 pub fn all<'a>(viewer: &Viewer<'a>) -> Vec<Class<'a>> {
     // These can always be read, but tools take their presence for that of the extension.
-    let has_extension = viewer.catalog.has_extension(viewer.database, "pg_stat_statements");
-    let listed = super::all().filter(|relation| has_extension || !relation.name.starts_with("pg_stat_statements"));
-    let mut classes: Vec<Class<'a>> = listed.map(Class::of_system).collect();
+    let has_extension = || viewer.catalog.has_extension(viewer.database, "pg_stat_statements");
+    let listed = super::all().filter(|relation| viewer.lists(relation.oid));
+    let mut classes: Vec<Class<'a>> = listed
+        .filter(|it| !it.name.starts_with("pg_stat_statements") || has_extension())
+        .map(Class::of_system)
+        .collect();
     classes.extend(of_users(viewer));
     classes
 }

@@ -71,7 +71,11 @@ pub fn find<'a>(viewer: &Viewer<'a>, oid: u32) -> Option<Constraint<'a>> {
     let table = parts.into_iter().find_map(|part| viewer.catalog.table_of_part(part));
     match table.filter(|table| viewer.has_schema(table.schema)) {
         Some(table) => of_table(table).into_iter().find(|constraint| constraint.oid == oid),
-        None => viewer.user_types().flat_map(of_type).find(|constraint| constraint.oid == oid),
+        None => {
+            let domain =
+                viewer.catalog.user_type(viewer.catalog.holder_of(oid)?).filter(|it| viewer.has_schema(it.schema))?;
+            of_type(domain).into_iter().find(|constraint| constraint.oid == oid)
+        }
     }
 }
 

@@ -124,7 +124,7 @@ impl StoredAt {
                 trigger_condition(viewer, &class, trigger, pretty)
             }
             StoredAt::Arguments(oid) => {
-                let routine = viewer.routines().find(|routine| routine.oid == oid)?;
+                let routine = viewer.catalog.routine(oid).filter(|it| viewer.has_schema(it.schema))?;
                 Some(Ok(
                     Vec::from_iter(routine.parameters.iter().filter_map(|it| routines::default(viewer, it))).join(", ")
                 ))
@@ -134,7 +134,9 @@ impl StoredAt {
                 let stored = if matches!(self, StoredAt::PolicyUsing(_)) { &policy.using } else { &policy.check };
                 Some(policies::condition(viewer, table, stored.as_ref()?, pretty))
             }
-            StoredAt::Query(oid) => Some(view(viewer, viewer.views().find(|view| view.oid == oid)?, pretty)),
+            StoredAt::Query(oid) => {
+                Some(view(viewer, viewer.catalog.view(oid).filter(|it| viewer.has_schema(it.schema))?, pretty))
+            }
         }
     }
 }

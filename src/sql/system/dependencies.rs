@@ -207,7 +207,7 @@ impl Graph<'_, '_> {
         }
     }
 
-    /// Everything but relations and constraints.
+    /// Views, policies, types and routines.
     fn add_others(&mut self) {
         let viewer = self.viewer;
         for view in viewer.views() {
@@ -244,6 +244,11 @@ impl Graph<'_, '_> {
                 self.add(own, (LANGUAGE, language_oid(routine.language), 0), 'n');
             }
         }
+    }
+
+    /// What neither belongs to a relation nor depends on one, so that no lookup needs it.
+    fn add_unrelated(&mut self) {
+        let viewer = self.viewer;
         viewer.collations().for_each(|collation| self.add_schema((COLLATION, collation.oid, 0), collation.schema));
         viewer.extensions().for_each(|extension| self.add_schema((EXTENSION, extension.oid, 0), extension.schema));
         for function in functions::built_in().filter(|function| !function.is_operator()) {
@@ -273,6 +278,9 @@ fn dependencies(viewer: &Viewer<'_>) -> Vec<Row> {
     class::of_users(viewer).iter().for_each(|class| graph.add_class(class));
     constraints::all(viewer).iter().for_each(|constraint| graph.add_constraint(constraint));
     graph.add_others();
+    if viewer.only.is_none() {
+        graph.add_unrelated();
+    }
     let row = |(from, on, kind): (Place, Place, char)| {
         row! { classid: from.0, objid: from.1, objsubid: from.2, refclassid: on.0, refobjid: on.1, refobjsubid: on.2, deptype: kind }
     };
@@ -324,7 +332,10 @@ pub fn comment<'a>(viewer: &Viewer<'a>, on: Address) -> Option<&'a str> {
 }
 
 fn descriptions(viewer: &Viewer<'_>) -> Vec<Row> {
-    let mut commented: BTreeSet<Address> = viewer.catalog.comments().map(|(on, _)| on).collect();
+    let mut commented: BTreeSet<Address> = match viewer.only {
+        Some(only) => only.iter().flat_map(|oid| viewer.catalog.commented(*oid)).collect(),
+        None => viewer.catalog.comments().map(|(on, _)| on).collect(),
+    };
     commented.extend(viewer.schemas().map(|schema| Address::of(schema.id.0)));
     let tool = viewer.dump_tool();
     let marked =

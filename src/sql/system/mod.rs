@@ -2,6 +2,7 @@
 //!
 //! `sql/builtin/relations.txt` declares each relation with its columns. A module provides its rows in its `ROWS`; the
 //! relations of features that do not exist here are empty. The coordinator provides those that show the running cluster.
+//! A query that names its objects gets only their rows ([`lookup`]).
 //! Nothing is stored. Start with [`relation`] and [`rows`].
 
 pub(crate) mod acl;
@@ -17,6 +18,7 @@ pub(crate) mod dump;
 mod entries;
 pub mod functions;
 pub(crate) mod information;
+pub mod lookup;
 mod policies;
 pub(crate) mod privileges;
 pub mod relations;
@@ -100,6 +102,7 @@ impl Relation {
     /// Some of its rows as batches of all its columns, followed by `tableoid` and `xmin`.
     pub fn batches(&self, rows: Vec<Row>) -> Result<Vec<Batch>> {
         let types = || self.columns.iter().map(|column| column.1).chain([DataType::of(TypeKind::Oid); 2]);
+        crate::base::steps::count(rows.len());
         let (unset, mut batches) = (self.unset_values(), Vec::<Batch>::new());
         for row in rows {
             fiber::charge(50 * self.columns.len());

@@ -6,7 +6,7 @@ use super::{
     row::{Row, row},
 };
 use crate::{
-    base::ids::RoleId,
+    base::ids::{RoleId, TableId},
     catalog::{Policy, PolicyCommand, StoredSql, Table},
     error::Result,
     sql::deparse,
@@ -19,7 +19,10 @@ pub(super) const ROWS: &[Provider] = &[
 
 /// The policies of the session's database.
 pub(super) fn all<'a>(viewer: &Viewer<'a>) -> impl Iterator<Item = (&'a Table, &'a Policy)> {
-    viewer.catalog.policies().filter(|(table, _)| viewer.has_schema(table.schema))
+    let all = viewer.only.is_none().then(|| viewer.catalog.policies()).into_iter().flatten();
+    let tables = viewer.only.into_iter().flatten().filter_map(|oid| viewer.catalog.table(TableId(*oid)));
+    let chosen = tables.flat_map(|table| table.row_security.policies.iter().map(move |policy| (&**table, policy)));
+    all.chain(chosen).filter(|(table, _)| viewer.has_schema(table.schema))
 }
 
 /// One of them by its OID.

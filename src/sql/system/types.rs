@@ -118,7 +118,9 @@ pub(super) fn schema_of(viewer: &Viewer<'_>, kind: TypeKind) -> SchemaId {
 
 fn types(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for data_type in plain_types() {
+    for data_type in plain_types()
+        .filter(|it| [it.oid(), it.kind.oid(), it.kind.array_oid()].into_iter().any(|oid| viewer.lists(oid)))
+    {
         let (kind, name) = (data_type.kind, &data_type.catalog_name());
         let (element, array_oid) = if data_type.array { (kind.oid(), 0) } else { (0, kind.array_oid()) };
         let (schema, owner) = (schema_of(viewer, kind), RoleId::ADMINISTRATOR);

@@ -3,7 +3,7 @@
 use super::{INFORMATION_SCHEMA_OID, PG_CATALOG_OID, acl, privileges};
 use crate::{
     base::{
-        ids::{ColumnId, DatabaseId, RoleId, SchemaId},
+        ids::{ColumnId, DatabaseId, RoleId, SchemaId, TableId},
         types::DeclaredType,
         value::Value,
     },
@@ -12,17 +12,20 @@ use crate::{
     },
     sql::{deparse::Names, expr::Context, names::quote},
 };
+use std::{collections::BTreeSet, sync::Arc};
 
 /// What rows and definitions are made from.
 pub struct Viewer<'a> {
     pub catalog: &'a Catalog,
     pub database: DatabaseId,
     pub context: &'a Context,
+    /// A lookup lists only the schemas, relations, types and routines with these oids. Indexes come with their tables.
+    pub(super) only: Option<&'a BTreeSet<u32>>,
 }
 
 impl<'a> Viewer<'a> {
     pub fn new(catalog: &'a Catalog, database: DatabaseId, context: &'a Context) -> Viewer<'a> {
-        Viewer { catalog, database, context }
+        Viewer { catalog, database, context, only: None }
     }
 
     pub fn of(context: &'a Context) -> Viewer<'a> {
@@ -50,9 +53,26 @@ impl<'a> Viewer<'a> {
         }
     }
 
+    /// Whether the rows of an object are needed.
+    pub(super) fn lists(&self, oid: u32) -> bool {
+        self.only.is_none_or(|only| only.contains(&oid))
+    }
+
+    /// All objects of a kind, or those of a lookup. Both are in the order of their oids.
+    fn listed<T: 'a>(
+        &self,
+        all: impl Iterator<Item = &'a Arc<T>>,
+        one: fn(&'a Catalog, u32) -> Option<&'a Arc<T>>,
+    ) -> impl Iterator<Item = &'a T> {
+        let catalog = self.catalog;
+        let chosen = self.only.into_iter().flatten().filter_map(move |oid| one(catalog, *oid));
+        self.only.is_none().then_some(all).into_iter().flatten().chain(chosen).map(|it| &**it)
+    }
+
     /// Schemas of the database, but for the system's own.
     pub fn schemas(&self) -> impl Iterator<Item = &'a Schema> {
-        self.catalog.schemas(self.database).map(|schema| &**schema).filter(|schema| self.has_schema(schema.id))
+        self.listed(self.catalog.schemas(self.database), |catalog, oid| catalog.schema(SchemaId(oid)))
+            .filter(|schema| self.has_schema(schema.id))
     }
 
     /// Whether a schema is one of [`Viewer::schemas`].
@@ -64,24 +84,26 @@ impl<'a> Viewer<'a> {
 
     /// Tables and materialized views.
     pub fn tables(&self) -> impl Iterator<Item = &'a Table> {
-        self.catalog.user_tables().map(|table| &**table).filter(|table| self.has_schema(table.schema))
+        self.listed(self.catalog.tables(), |catalog, oid| catalog.table(TableId(oid)))
+            .filter(|table| self.catalog.is_user_table(table) && self.has_schema(table.schema))
     }
 
     /// Views, materialized or not.
     pub fn views(&self) -> impl Iterator<Item = &'a View> {
-        self.catalog.views().map(|view| &**view).filter(|view| self.has_schema(view.schema))
+        self.listed(self.catalog.views(), Catalog::view).filter(|view| self.has_schema(view.schema))
     }
 
     pub fn sequences(&self) -> impl Iterator<Item = &'a Sequence> {
-        self.catalog.sequences().map(|sequence| &**sequence).filter(|sequence| self.has_schema(sequence.schema))
+        self.listed(self.catalog.sequences(), Catalog::sequence).filter(|sequence| self.has_schema(sequence.schema))
     }
 
     pub fn routines(&self) -> impl Iterator<Item = &'a Routine> {
-        self.catalog.routines().map(|routine| &**routine).filter(|routine| self.has_schema(routine.schema))
+        self.listed(self.catalog.routines(), Catalog::routine).filter(|routine| self.has_schema(routine.schema))
     }
 
     pub fn user_types(&self) -> impl Iterator<Item = &'a UserType> {
-        self.catalog.user_types().map(|found| &**found).filter(|found| self.has_schema(found.schema))
+        self.listed(self.catalog.user_types(), |catalog, oid| catalog.user_type(oid).filter(|it| it.oid == oid))
+            .filter(|found| self.has_schema(found.schema))
     }
 
     pub fn extensions(&self) -> impl Iterator<Item = &'a Extension> {

@@ -23,6 +23,8 @@ mod autocommit_tests;
 #[cfg(test)]
 mod backup_tests;
 mod boot;
+#[cfg(test)]
+mod catalog_lookup_tests;
 mod client;
 #[cfg(test)]
 mod clock_tests;
@@ -76,9 +78,13 @@ mod load_tests;
 #[cfg(test)]
 mod local_tests;
 #[cfg(test)]
+mod lock_batch_tests;
+#[cfg(test)]
 mod lock_tests;
 #[cfg(test)]
 mod lock_wait_tests;
+#[cfg(test)]
+mod long_value_tests;
 #[cfg(test)]
 mod lost_state_tests;
 mod machines;
@@ -120,11 +126,17 @@ mod prefix_change_tests;
 #[cfg(test)]
 mod probe_tests;
 #[cfg(test)]
+mod queue_tests;
+#[cfg(test)]
 mod read_committed_tests;
 #[cfg(test)]
 mod read_tests;
 #[cfg(test)]
 mod rebuild_tests;
+#[cfg(test)]
+mod recheck_tests;
+#[cfg(test)]
+mod reclaim_tests;
 #[cfg(test)]
 mod record_batch_tests;
 #[cfg(test)]
@@ -141,6 +153,8 @@ mod restarts;
 mod roles_tests;
 #[cfg(test)]
 mod routine_cost_tests;
+#[cfg(test)]
+mod row_count_tests;
 #[cfg(test)]
 mod scale_tests;
 #[cfg(test)]

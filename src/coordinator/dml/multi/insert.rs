@@ -115,6 +115,7 @@ impl Inserter {
                 true => self.existing_row(&core.shard, &insert.key, record, update)?,
                 false => None,
             };
+            self.writer.inserted += u64::from(self.writer.reads_by_key && existing.is_none());
             let decided = match (self.writer.has_key(&insert.key), existing, update) {
                 (false, None, _) => Some((insert, values)),
                 _ if on_conflict.is_none() => {

@@ -28,6 +28,7 @@ use crate::{
         expr::{Context, Expr},
         mutation::Mutator,
     },
+    txn::Counts,
 };
 use std::sync::Arc;
 
@@ -58,6 +59,9 @@ pub struct Writer {
     is_deferred: bool,
     has_sent: bool,
     rows: u64,
+    /// Those of the rows that are known to be new, and those that are deleted.
+    pub inserted: u64,
+    deleted: u64,
 }
 
 fn is_delete(mutation: &Mutation) -> bool {
@@ -91,6 +95,8 @@ impl Writer {
             is_deferred,
             has_sent: false,
             rows: 0,
+            inserted: 0,
+            deleted: 0,
         }
     }
 
@@ -147,6 +153,7 @@ impl Writer {
             self.shown.push_row(own.chain(others).inspect(|value| bytes += value_bytes(value)));
         }
         self.held.grow(bytes)?;
+        self.deleted += u64::from(is_delete(&mutation));
         self.mutations.push(mutation);
         self.rows += 1;
         Ok(())
@@ -173,7 +180,11 @@ impl Writer {
             Ok(()) if !self.mutations.is_empty() => self.send(execution).await,
             made => made,
         };
-        sent.map_err(|error| self.after_failure(error)).map(|()| (self.rows, self.returned))
+        sent.map_err(|error| self.after_failure(error))?;
+        let (inserted, deleted) = (self.inserted, self.deleted);
+        let counts = Counts { inserted, deleted, updated: self.rows.saturating_sub(inserted + deleted) };
+        execution.connection.core.shard.transactions().changed().add_batch(self.table.storage, counts);
+        Ok((self.rows, self.returned))
     }
 
     /// The error of a statement that may have written some of its rows. It is not run again, which would repeat increments.

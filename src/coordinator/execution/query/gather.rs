@@ -29,7 +29,7 @@ use crate::{
             multi::{RowFragment, ScannedReplicas, each_scan},
             nested::visibility::QueryVisibility,
             stages::StagedGather,
-            views::ViewScan,
+            views::{ViewScan, ViewScans},
         },
         state::{connection::Connection, replicas::ReplicaAccess, shared::Core},
     },
@@ -60,7 +60,7 @@ const QUERY_BYTES: usize = 8 << 10;
 
 /// A query that is being run.
 pub struct Query {
-    executor: Executor,
+    pub(crate) executor: Executor,
     /// Rows that there is no memory for.
     scratch: ScratchFile,
     feeds: Vec<Feed>,
@@ -170,7 +170,7 @@ impl Query {
         let executor = Executor::within(node, context.clone(), budget.clone(), clock.clone())?;
         let held = budget.hold_result(0);
         let scratch = scratch.file(context.temporary_bytes_max);
-        let mut feeds = Vec::new();
+        let (mut feeds, mut views) = (Vec::new(), ViewScans::default());
         for source in executor.sources() {
             feeds.push(match source {
                 Source::Gather(gather) if has_exchange(&gather.input) => {
@@ -183,8 +183,9 @@ impl Query {
                     Some(row) if !watched => Feed::Row(row),
                     _ => Feed::exchange(gather, catalog, &context)?,
                 },
-                Source::Virtual { relation, columns, types } => {
-                    Feed::View(Box::new(ViewScan::of(relation, columns, types, &context)))
+                Source::Virtual { relation, columns, .. } => {
+                    let plan = (!executor.may_change_settings()).then_some(node);
+                    Feed::View(Box::new(views.add(plan, relation, columns, &context)))
                 }
                 Source::Subquery { number, slots, types } => {
                     Feed::Subquery(Box::new(Correlated::new(*number, slots.clone(), types.clone(), &context)?))
@@ -373,6 +374,7 @@ impl Query {
                 if let Some(rows) = asked.as_ref().and_then(|_| self.scratch.take_work_table(source)) {
                     inner.add_work_table(rows, &mut parent);
                 }
+                inner.wanted = self.executor.wanted_of_source();
                 let rows = inner.next(asked, &parent, core).await;
                 inner.expanded.take().into_iter().for_each(|expanded| self.executor.end_iterations(source, expanded));
                 rows

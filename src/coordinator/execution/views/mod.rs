@@ -11,7 +11,6 @@ use crate::{
         batch::Batch,
         boxed::boxed,
         ids::{DatabaseId, RoleId},
-        types::DataType,
         value::Value,
     },
     catalog::{Catalog, Engine, Keyspace, ReplicationMode, Schema, Table},
@@ -25,10 +24,20 @@ use crate::{
         },
     },
     error::{Error, Result},
-    sql::{execute::memory::Held, expr::Context, system},
+    sql::{
+        execute::memory::Held,
+        expr::Context,
+        plan::Node,
+        system::{self, lookup::Lookups},
+    },
 };
 use futures_lite::future::zip;
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, VecDeque},
+    rc::Rc,
+    sync::Arc,
+};
 
 /// A follower that lacks more entries than this is shown as behind. A healthy one trails by what is in flight.
 const LAG_MAX: u64 = 1000;
@@ -45,13 +54,39 @@ pub struct ViewScan {
     columns: Vec<usize>,
     context: Arc<Context>,
     rows: Option<(VecDeque<Batch>, Held)>,
+    /// Its number among the scans of its query, and the lookups of them all.
+    number: usize,
+    lookups: Option<Rc<SharedLookups>>,
+}
+
+/// The first scan that is read runs the lookups of all.
+struct SharedLookups {
+    planned: Lookups,
+    found: RefCell<Option<BTreeMap<usize, Vec<Batch>>>>,
+}
+
+/// Makes the scans of one query, in the order of its sources.
+#[derive(Default)]
+pub struct ViewScans {
+    count: usize,
+    lookups: Option<Rc<SharedLookups>>,
+}
+
+impl ViewScans {
+    /// Without the query's `plan` the scans read whole relations, as they must if it changes settings that keys may depend on.
+    pub fn add(&mut self, plan: Option<&Node>, relation: &str, columns: &[usize], context: &Arc<Context>) -> ViewScan {
+        let number = self.count;
+        self.count += 1;
+        if number == 0 && context.setting("distdb.shortcuts").as_deref() != Some("off") {
+            self.lookups = plan
+                .map(|plan| Rc::new(SharedLookups { planned: Lookups::of(plan, context), found: RefCell::default() }));
+        }
+        let (context, lookups) = (context.clone(), self.lookups.clone());
+        ViewScan { relation: relation.into(), columns: columns.to_vec(), context, rows: None, number, lookups }
+    }
 }
 
 impl ViewScan {
-    pub fn of(relation: &str, columns: &[usize], _: &[DataType], context: &Arc<Context>) -> ViewScan {
-        ViewScan { relation: relation.into(), columns: columns.to_vec(), context: context.clone(), rows: None }
-    }
-
     pub async fn next(&mut self, core: &Core) -> Result<Option<Batch>> {
         if self.rows.is_none() {
             let mut held = core.shard.scratch().budget().hold(0);
@@ -63,7 +98,19 @@ impl ViewScan {
         Ok(self.rows.as_mut().and_then(|(batches, _)| batches.pop_front()))
     }
 
+    async fn looked_up(&self, core: &Core) -> Result<Option<Vec<Batch>>> {
+        let Some(lookups) = &self.lookups else { return Ok(None) };
+        if lookups.found.borrow().is_none() {
+            let found = core.shard.env().run_preemptible(|| lookups.planned.run(&self.context)).await?;
+            lookups.found.replace(Some(found));
+        }
+        Ok(lookups.found.borrow_mut().as_mut().and_then(|found| found.remove(&self.number)))
+    }
+
     async fn batches(&self, core: &Core, held: &mut Held) -> Result<Vec<Batch>> {
+        if let Some(batches) = self.looked_up(core).await? {
+            return Ok(batches);
+        }
         let (relation, session) = (system::find(&self.relation)?, &self.context.session);
         let cached = core.system_rows.borrow().get(session, relation, &self.columns);
         // The values of sequences change without a change of the catalog.

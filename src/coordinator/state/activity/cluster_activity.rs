@@ -3,7 +3,7 @@
 use crate::{
     base::{
         features::Feature,
-        ids::{DatabaseId, RoleId, Seat, ShardId},
+        ids::{DatabaseId, RoleId, Seat},
         sqlstate::SqlState,
     },
     cluster::proto::Proto,
@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 pub(crate) fn answer(core: &Core, request: ActivityRequest) -> ActivityReport {
     let (activity, env, mut report) = (&core.activity, core.shard.env(), ActivityReport::default());
     if request.counters || request.reset_database != 0 {
-        collect_writes(core);
+        activity.add_writes(core.shard.transactions().changed().take());
     }
     if request.reset_statements {
         activity.statements.reset(env.wall_micros());
@@ -45,16 +45,6 @@ pub(crate) fn answer(core: &Core, request: ActivityRequest) -> ActivityReport {
         activity.report_counters(&mut report);
     }
     report
-}
-
-/// Takes over the row counts of the transaction layer. On a single node every core hears of all of them.
-fn collect_writes(core: &Core) {
-    let tablets = core.shard.tablets();
-    if tablets.local_id().is_none() {
-        tablets.led().iter().for_each(|tablet| core.activity.add_writes(tablet.transactions.changed().take()));
-    } else if core.shard.id() == ShardId(0) {
-        core.activity.add_writes(core.live.take_unreported());
-    }
 }
 
 /// The reports of the cores that have answered.

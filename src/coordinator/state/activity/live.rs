@@ -4,12 +4,16 @@
 //! how many rows a table has now: those that ANALYZE found and what came and went since. Counts are lost at a restart.
 
 use crate::{
-    base::{hash::HashMap, ids::StorageId},
+    base::{boxed::boxed, features::Feature, hash::HashMap, ids::StorageId},
     catalog::{Catalog, Table},
-    coordinator::state::shared::Core,
+    coordinator::state::{
+        shared::Core,
+        status::report::{ANSWER_MAX, ask_all_cores},
+    },
     env::signal::Signal,
     error::Result,
     rpc::calls,
+    shard::row_counts,
     txn::Counts,
 };
 use std::{
@@ -20,6 +24,8 @@ use std::{
 
 /// From a core's first write to its telling the others.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
+/// A large cluster waits so long for each of its cores, which bounds the rate at which a core gets reports.
+const REPORT_AFTER_PER_CORE: Duration = Duration::from_millis(50);
 /// So many rows of a table must have changed before it is analyzed anew, as in PostgreSQL …
 const CHANGED_ROWS: f64 = 50.0;
 /// … and this part of them.
@@ -29,8 +35,7 @@ const CHANGED_PART: f64 = 0.1;
 #[derive(Default)]
 pub struct Live {
     totals: RefCell<HashMap<StorageId, Counts>>,
-    /// The part of them that the statistics views have not taken.
-    unreported: RefCell<HashMap<StorageId, Counts>>,
+    is_in_cluster: Cell<bool>,
     /// The version of the statistics that were first seen with these totals.
     since: RefCell<HashMap<StorageId, (u64, Counts)>>,
     /// The storages that it has not issued were made while the node ran: all their rows were counted.
@@ -43,18 +48,20 @@ pub struct Live {
 
 impl Live {
     /// Begins to count, from the catalog that the node starts with.
-    pub fn start(&self, catalog: &Catalog) {
+    pub fn start(&self, catalog: &Catalog, is_in_cluster: bool) {
+        self.is_in_cluster.set(is_in_cluster);
         self.first_header.replace(catalog.header().clone());
         self.started_with.set(catalog.version());
     }
 
-    pub fn add(&self, counts: &[(StorageId, Counts)]) {
-        let mut totals = self.totals.borrow_mut();
+    pub fn add(&self, catalog: &Catalog, counts: &[(StorageId, Counts)]) {
         for (storage, of_storage) in counts {
-            totals.entry(*storage).or_default().add(*of_storage);
-            self.unreported.borrow_mut().entry(*storage).or_default().add(*of_storage);
+            // Statistics that no statement has used yet do not include these rows either.
+            if let Some(table) = catalog.table_of_storage(*storage) {
+                self.since_statistics(catalog, table);
+            }
+            self.totals.borrow_mut().entry(*storage).or_default().add(*of_storage);
         }
-        drop(totals);
         self.generation.update(|generation| generation + 1);
         self.reported.set();
     }
@@ -67,17 +74,22 @@ impl Live {
     /// Forgets the counts of the other storages.
     pub fn retain(&self, is_needed: impl Fn(StorageId) -> bool) {
         self.totals.borrow_mut().retain(|storage, _| is_needed(*storage));
-        self.unreported.borrow_mut().retain(|storage, _| is_needed(*storage));
         self.since.borrow_mut().retain(|storage, _| is_needed(*storage));
     }
 
-    /// The rows written since the last call.
-    pub fn take_unreported(&self) -> Vec<(StorageId, Counts)> {
-        self.unreported.take().into_iter().collect()
+    /// The writes that count for estimates: see [`row_counts::small_rows_max`].
+    fn changes(&self, catalog: &Catalog, table: &Table) -> Counts {
+        let counts = self.since_statistics(catalog, table);
+        if !self.is_in_cluster.get() && !table.is_multi() {
+            return counts;
+        }
+        let found = catalog.statistics(table).map(|found| &**found);
+        let most = found.map_or(0.0, |found| found.rows) + counts.inserted.saturating_sub(counts.deleted) as f64;
+        if most > row_counts::small_rows_max(found) { counts } else { Counts::default() }
     }
 
     /// Rows written since the table was analyzed, or since the node started.
-    fn changes(&self, catalog: &Catalog, table: &Table) -> Counts {
+    fn since_statistics(&self, catalog: &Catalog, table: &Table) -> Counts {
         let now = self.totals.borrow().get(&table.storage).copied().unwrap_or_default();
         let Some(found) = catalog.statistics(table) else { return now };
         let mut since = self.since.borrow_mut();
@@ -123,17 +135,23 @@ pub async fn report_row_counts(core: Weak<Core>) {
         let Some(shard) = core.upgrade().map(|core| core.shard.clone()) else { return };
         shard.transactions().changed().wait().await;
         shard.env().sleep(REPORT_AFTER).await;
-        if core.upgrade().is_none_or(|core| core.stopping.get()) {
-            return;
+        if let Some(rest) = (REPORT_AFTER_PER_CORE * row_counts::seats(&shard).len() as u32).checked_sub(REPORT_AFTER) {
+            shard.env().sleep(rest).await;
         }
-        if let Err(error) = shard.router().call_core(shard.id(), calls::ReportRowCounts).await {
-            tracing::debug!(%error, "the row counts were not reported");
+        match core.upgrade().filter(|core| !core.stopping.get()) {
+            Some(core) => core.activity.add_writes(shard.transactions().changed().take()),
+            None => return,
         }
+        boxed(row_counts::report(&shard)).await;
     }
 }
 
-/// Has every core tell the others now, so that what is counted later was written later.
+/// Has every core tell the others now. A cluster does without the nodes that do not answer.
 pub async fn tell_now(core: &Core) -> Result<()> {
+    if core.shard.router().has_other_nodes() && core.shard.router().is_enabled(Feature::SharedRowCounts) {
+        boxed(ask_all_cores(core, &core.shard.control().topology(), ANSWER_MAX, || calls::ReportRowCounts)).await;
+        return Ok(());
+    }
     for target in core.shard.router().cores() {
         core.shard.router().call_core(target, calls::ReportRowCounts).await?;
     }

@@ -1,0 +1,97 @@
+//! What the planner learns of loads without ANALYZE, on one node and on three.
+
+use super::{
+    clock_tests::pass,
+    cost::{Meter, Shape, with_meter},
+    statement_tests::ask,
+};
+
+/// Each with the node that reads. The first one writes.
+const SHAPES: [(Shape, usize); 2] = [(Shape::Single { cores: 2 }, 0), (Shape::Cluster { nodes: 3, cores: 1 }, 2)];
+
+async fn run(meter: &Meter, node: usize, script: &str) -> String {
+    ask(&mut meter.session(node, 0), script).await.expect(script)
+}
+
+async fn number(meter: &Meter, node: usize, expression: &str) -> i64 {
+    let answer = run(meter, node, &format!("SELECT ({expression})::bigint::text")).await;
+    answer.split('"').nth(1).and_then(|it| it.parse().ok()).expect(&answer)
+}
+
+async fn expected_rows(meter: &Meter, node: usize, source: &str) -> i64 {
+    let plan = run(meter, node, &format!("EXPLAIN SELECT * FROM {source}")).await;
+    plan.split("rows=").nth(1).and_then(|it| it.split([' ', ')']).next()?.parse().ok()).expect(&plan)
+}
+
+fn load(table: &str, first: i32, last: i32) -> String {
+    format!("INSERT INTO {table} SELECT g, repeat('x', 100) FROM generate_series({first}, {last}) g")
+}
+
+#[test]
+fn bulk_loads_count_once_towards_sizes_estimates_and_statistics() {
+    for (shape, node) in SHAPES {
+        with_meter(shape, move |meter| async move {
+            for table in ["grown", "once"] {
+                run(&meter, 0, &format!("CREATE TABLE {table} (id int PRIMARY KEY, body text)")).await;
+            }
+            let made = "CREATE TABLE made AS SELECT g, repeat('x', 100) FROM generate_series(1, 12000) g";
+            let grown = format!("{}; ANALYZE grown; {}", load("grown", 1, 100), load("grown", 101, 12_000));
+            let once = format!("{}; ANALYZE once", load("once", 1, 12_000));
+            for (table, script) in [("made", made), ("grown", &grown), ("once", &once)] {
+                run(&meter, 0, script).await;
+                let bytes = number(&meter, node, &format!("pg_relation_size('{table}')")).await;
+                assert!((1_200_000..1_500_000).contains(&bytes), "{table}: {bytes}");
+                assert_eq!(expected_rows(&meter, node, table).await, 12_000, "{table}");
+            }
+            pass(&meter.door(0, 0).env, 20).await;
+            let found = "SELECT sum(reltuples) FROM pg_class WHERE relname IN ('made', 'grown', 'once')";
+            assert_eq!(number(&meter, node, found).await, 36_000);
+        });
+    }
+}
+
+#[test]
+fn a_cluster_counts_multi_leader_loads_and_leaves_small_tables_alone() {
+    with_meter(SHAPES[1].0, |meter| async move {
+        run(&meter, 0, "CREATE TABLE small (id int PRIMARY KEY, body text)").await;
+        run(&meter, 0, "CREATE TABLE spread (id int PRIMARY KEY, body text) WITH (replication = 'multi')").await;
+        let guess = expected_rows(&meter, 2, "small").await;
+        for script in [load("small", 1, 200), load("spread", 1, 10), "ANALYZE spread".into(), load("spread", 11, 1500)]
+        {
+            run(&meter, 1, &script).await;
+        }
+        pass(&meter.door(0, 0).env, 20).await;
+        assert_eq!(expected_rows(&meter, 2, "small").await, guess);
+        assert_eq!(number(&meter, 2, "SELECT reltuples FROM pg_class WHERE relname = 'spread'").await, 1500);
+    });
+}
+
+#[test]
+fn rows_are_expected_beyond_both_ends_of_a_histogram() {
+    with_meter(SHAPES[0].0, |meter| async move {
+        let fill = |range: &str| format!("INSERT INTO ev SELECT g, g % 1000, g, -g FROM generate_series({range}) g");
+        let create = "CREATE TABLE ev (id int PRIMARY KEY, owner int, up int, down int);
+            CREATE INDEX ON ev (owner); CREATE INDEX ON ev (up); CREATE INDEX ON ev (down)";
+        for script in [create, &fill("1, 5000"), "ANALYZE ev", &fill("5001, 5450")] {
+            run(&meter, 0, script).await;
+        }
+        // The choices are the same before and after the rows are counted.
+        for _ in 0..2 {
+            for (condition, index) in [
+                ("owner = 17 AND up > 5000", "ev_owner_idx"),
+                ("owner = 17 AND up > $1", "ev_owner_idx"),
+                ("owner = 17 AND up BETWEEN 5001 AND 6000", "ev_owner_idx"),
+                ("owner = 17 AND down < -5000", "ev_owner_idx"),
+                ("owner = 17 AND up BETWEEN 5001 AND 5002", "ev_up_idx"),
+                ("up > 5440", "ev_up_idx"),
+                ("up < 0", "ev_up_idx"),
+            ] {
+                let script = format!("PREPARE p (int) AS SELECT * FROM ev WHERE {condition}; EXPLAIN EXECUTE p (5000)");
+                let plan = run(&meter, 0, &script).await;
+                assert!(plan.contains(index), "{condition}: {plan}");
+            }
+            pass(&meter.door(0, 0).env, 6).await;
+        }
+        assert_eq!(expected_rows(&meter, 0, "ev WHERE up > 5000").await, 450);
+    });
+}
