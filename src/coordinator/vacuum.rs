@@ -1,9 +1,10 @@
 //! VACUUM and ANALYZE. The first removes the row versions and tombstones that no snapshot can see, on every replica.
 
 use crate::{
-    base::{ids::StorageId, sqlstate::SqlState},
+    base::{boxed::boxed, ids::StorageId, sqlstate::SqlState},
     catalog::Object,
     coordinator::{
+        ddl::erase::erase_dropped_columns,
         execution::Execution,
         jobs::analyze::{all_tables, analyze},
         state::connection::Connection,
@@ -12,17 +13,31 @@ use crate::{
     sql::utility::AnalyzeTable,
 };
 
+/// The options of VACUUM.
+#[derive(Clone, Copy)]
+pub struct Vacuum {
+    /// It also erases the values of dropped columns.
+    pub full: bool,
+}
+
 /// Vacuums or analyzes these tables, or all if none is named.
 pub async fn maintain(
     execution: &mut Execution<'_>,
     tables: &[AnalyzeTable],
-    (vacuums, analyzes): (bool, bool),
+    (vacuums, analyzes): (Option<Vacuum>, bool),
     verbose: bool,
 ) -> Result<()> {
-    let Some(tables) = permitted(execution.connection, tables, if vacuums { "vacuum" } else { "analyze" }) else {
+    let Some(tables) = permitted(execution.connection, tables, if vacuums.is_some() { "vacuum" } else { "analyze" })
+    else {
         return Ok(());
     };
-    if vacuums {
+    if let Some(Vacuum { full }) = vacuums {
+        if full {
+            let all =
+                tables.is_empty().then(|| all_tables(&execution.connection.catalog(), execution.connection.database));
+            let ids = all.as_ref().unwrap_or(&tables).iter().map(|one| one.table).collect();
+            boxed(erase_dropped_columns(execution, ids)).await?;
+        }
         vacuum(execution, &tables).await?;
     }
     if analyzes { analyze(execution, &tables, verbose).await } else { Ok(()) }

@@ -98,6 +98,7 @@ pub enum Utility {
     },
     /// No table: all of the database.
     Vacuum {
+        full: bool,
         tables: Vec<AnalyzeTable>,
         analyze: bool,
         verbose: bool,

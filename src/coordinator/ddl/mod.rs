@@ -17,6 +17,7 @@ pub(crate) mod constraint;
 pub(crate) mod duplicates;
 mod early_sample;
 mod edit;
+pub(crate) mod erase;
 pub(crate) mod fill;
 pub(crate) mod from_query;
 mod index;

@@ -45,7 +45,7 @@ async fn run_utility(execution: &mut Execution<'_>, utility: &Utility, plan: &Ca
     match utility {
         Utility::Empty | Utility::Accepted(_) => Ok(()),
         Utility::SetConstraints { names, deferred } => boxed(set_constraints(execution, names, *deferred)).await,
-        Utility::Analyze { tables, verbose } => boxed(maintain(execution, tables, (false, true), *verbose)).await,
+        Utility::Analyze { tables, verbose } => boxed(maintain(execution, tables, (None, true), *verbose)).await,
         Utility::Vacuum { .. } => {
             Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, "VACUUM cannot be executed from a function"))
         }

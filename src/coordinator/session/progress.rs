@@ -59,6 +59,9 @@ impl Session {
     }
 
     async fn fetch_next(&mut self, left: usize) -> Result<Fetch> {
+        if let Run::Query(query) = &mut self.run {
+            query.executor.want(left as u64);
+        }
         match std::mem::replace(&mut self.run, Run::None) {
             Run::None => Err(Error::new(SqlState::INVALID_CURSOR_STATE, "no statement is running")),
             Run::Rows { mut batches, tag } => match batches.pop().await? {
@@ -269,9 +272,9 @@ impl Session {
     /// Does what [`Session::end_batch`] does, unless there is a transaction to commit.
     #[inline]
     pub fn try_end_batch(&mut self) -> bool {
-        match &self.connection.transaction {
+        match &mut self.connection.transaction {
             Some(transaction) if !transaction.explicit => return false,
-            Some(_) => {}
+            Some(transaction) => transaction.release_idle_snapshot(),
             None => {
                 self.portals.clear();
                 self.become_idle();
@@ -298,6 +301,7 @@ impl Session {
         self.connection.core.metrics.statement_errors.increment();
         self.connection.transaction.iter_mut().for_each(|open| open.kv.reads_mut().note_error(error));
         self.abandon_statement().await;
+        self.connection.transaction.iter_mut().for_each(|open| open.release_idle_snapshot());
         if self.connection.transaction.as_ref().is_none_or(|open| open.savepoints() == 0) {
             self.connection.cancel.end_transaction(false);
             self.connection.activity.holds.end_transaction();

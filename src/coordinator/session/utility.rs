@@ -7,7 +7,7 @@ use super::{
     protocol::Started,
     run::{self, Run},
     tag::Tag,
-    vacuum::maintain,
+    vacuum::{Vacuum, maintain},
 };
 use crate::{
     base::{
@@ -109,11 +109,12 @@ async fn run_other(
         Utility::Accepted("DISCARD TEMP") => boxed(temporary::discard(&mut session.execution())).await?,
         Utility::Accepted(_) => {}
         // Boxed: every utility statement would have to have room for it.
-        Utility::Vacuum { tables, analyze, verbose } => {
-            boxed(maintain(&mut session.execution(), tables, (true, *analyze), *verbose)).await?;
+        Utility::Vacuum { full, tables, analyze, verbose } => {
+            boxed(maintain(&mut session.execution(), tables, (Some(Vacuum { full: *full }), *analyze), *verbose))
+                .await?;
         }
         Utility::Analyze { tables, verbose } => {
-            boxed(maintain(&mut session.execution(), tables, (false, true), *verbose)).await?;
+            boxed(maintain(&mut session.execution(), tables, (None, true), *verbose)).await?;
         }
     }
     session.finish_command().await?;

@@ -3,7 +3,7 @@
 //! A compaction may outlast any call between nodes. So the origin repeats one idempotent call until the core replies that it is
 //! done, and the core cancels a compaction that nobody asks about any more.
 
-use super::horizon::Horizon;
+use super::horizon::{Horizon, decode, encode};
 use crate::{
     base::{
         ids::{NodeId, Seat, ShardId, StorageId},
@@ -68,6 +68,7 @@ impl Compactions {
         let (job, jobs, tablets) = (Rc::<Job>::default(), self.0.clone(), router.tablets().clone());
         jobs.borrow_mut().insert(request.id, job.clone());
         tablets.clock().shared().advance_horizon(Timestamp(request.horizon));
+        request.databases.iter().for_each(|sent| tablets.clock().shared().advance_horizons(&decode(sent)));
         let running = job.clone();
         let work = async move {
             let storages: Vec<StorageId> = request.storages.iter().copied().map(StorageId).collect();
@@ -96,9 +97,12 @@ pub(super) async fn on_all_cores(
     horizon: &Horizon,
     storages: Option<&[StorageId]>,
 ) -> Result<BTreeSet<NodeId>> {
+    let id = router.tablets().clock().next().0;
+    let horizons = horizon.exchange_with_all().await.unwrap_or_default();
     let request = CompactionRequest {
-        id: router.tablets().clock().next().0,
-        horizon: horizon.exchange_with_all().await.unwrap_or(Timestamp::MIN).0,
+        id,
+        horizon: horizons.least().0,
+        databases: encode(NodeId(0), &horizons),
         all: storages.is_none(),
         storages: storages.into_iter().flatten().map(|storage| storage.0).collect(),
     };

@@ -7,17 +7,22 @@
 //!
 //! A node that has been silent for [`SILENT_ROUNDS`] no longer holds the horizon, and its readers get 72000. Silence is counted in
 //! rounds and only while a majority is heard, so a node that was paused or cut off does not take the others for dead.
+//!
+//! A node whose databases differ also reports a bound for each (`txn/horizons.rs`). Older nodes neither send nor relay these, which
+//! only keeps more versions. These bounds never give up a silent member: trees do not store them, so a restarted replica could not
+//! refuse that member's readers.
 
 use crate::{
     base::{
-        ids::{NodeId, Seat, ShardId},
+        ids::{DatabaseId, NodeId, Seat, ShardId},
         join::join_all,
         time::Timestamp,
     },
-    cluster::proto::{Proto, SnapshotReport, SnapshotReports},
+    cluster::proto::{DatabaseHorizons, Proto, SnapshotReport, SnapshotReports},
     env::TaskClass,
     error::Result,
     rpc::{Router, calls},
+    txn::{Broken, Horizons},
 };
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -28,9 +33,26 @@ const RECENT_ROUNDS: u32 = 3;
 /// How long a client may be held up by a node that has just failed.
 const BRIEF_WAIT: Duration = Duration::from_millis(500);
 
-#[derive(Clone, Copy, Debug, Default)]
+/// `None` if the least bound says it all.
+pub(super) fn encode(node: NodeId, horizons: &Horizons) -> Option<DatabaseHorizons> {
+    let (databases, oldest) = horizons.held().map(|(database, oldest)| (database.0, oldest.0)).unzip();
+    (!horizons.is_uniform()).then_some(DatabaseHorizons {
+        node: node.0,
+        common: horizons.common().0,
+        databases,
+        oldest,
+    })
+}
+
+/// A database that is listed without a bound keeps all its versions.
+pub(super) fn decode(sent: &DatabaseHorizons) -> Horizons {
+    let oldest = sent.oldest.iter().copied().map(Timestamp).chain(std::iter::repeat(Timestamp::MIN));
+    Horizons::new(Timestamp(sent.common), sent.databases.iter().copied().map(DatabaseId).zip(oldest))
+}
+
+#[derive(Debug, Default)]
 struct Peer {
-    oldest: Timestamp,
+    oldest: Horizons,
     serial: u64,
     silent_rounds: u32,
 }
@@ -43,14 +65,19 @@ impl Peers {
     /// A direct report always shows that its node is alive: serials may start lower after a restart.
     fn record(&mut self, report: &SnapshotReport, is_direct: bool) {
         let peer = self.0.entry(NodeId(report.node)).or_default();
-        peer.oldest = peer.oldest.max(Timestamp(report.oldest));
+        peer.oldest = peer.oldest.later(&Horizons::uniform(Timestamp(report.oldest)));
         if is_direct || report.serial > peer.serial {
             (peer.serial, peer.silent_rounds) = (peer.serial.max(report.serial), 0);
         }
     }
 
-    fn live(&self) -> impl Iterator<Item = (NodeId, Peer)> {
-        self.0.iter().filter(|(_, peer)| peer.silent_rounds < SILENT_ROUNDS).map(|(node, peer)| (*node, *peer))
+    fn live(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
+        self.0.iter().filter(|(_, peer)| peer.silent_rounds < SILENT_ROUNDS).map(|(node, peer)| (*node, peer))
+    }
+
+    /// The bounds of each database for this node and all others, silent or not.
+    fn by_database(&self, own: Horizons) -> Horizons {
+        self.0.values().fold(own, |all, peer| all.earlier(&peer.oldest))
     }
 
     fn is_overdue(&self, node: NodeId) -> bool {
@@ -68,7 +95,7 @@ impl Peers {
             peer.silent_rounds = peer.silent_rounds.saturating_add(1);
         }
         self.0.retain(|node, peer| peer.silent_rounds < SILENT_ROUNDS || others.contains(node));
-        self.live().map(|(_, peer)| peer.oldest).min().unwrap_or(Timestamp::MAX)
+        self.live().map(|(_, peer)| peer.oldest.least()).min().unwrap_or(Timestamp::MAX)
     }
 }
 
@@ -89,6 +116,7 @@ impl Horizon {
         loop {
             let others = self.others();
             let bound = self.peers.borrow_mut().end_round(&others).min(sequencer.oldest_snapshot());
+            let by_database = self.peers.borrow().by_database(sequencer.oldest_snapshots());
             let neighbours = self.router.topology().neighbours(self.router.node());
             let is_asked = |node: &NodeId| neighbours.contains(node) || self.peers.borrow().is_overdue(*node);
             for node in others.into_iter().filter(is_asked) {
@@ -98,16 +126,20 @@ impl Horizon {
             env.sleep(ROUND).await;
             // A round late, so that a timestamp taken from any node's clock stays readable for a moment without a snapshot guard.
             sequencer.advance_horizon(bound);
+            sequencer.advance_horizons(&by_database);
         }
     }
 
     /// Exchanges reports with all other nodes now, which also brings their clocks up to this node's. Returns the horizon that
     /// follows from their replies, unless one of them does not reply.
-    pub async fn exchange_with_all(&self) -> Option<Timestamp> {
+    pub async fn exchange_with_all(&self) -> Option<Horizons> {
         let exchanges = self.others().into_iter().map(|node| Box::pin(self.exchange(node)));
         let bounds = join_all(exchanges.collect()).await;
-        let own = self.router.tablets().clock().shared().oldest_snapshot();
-        bounds.into_iter().try_fold(own, |least, bound| Some(least.min(Timestamp(bound.ok()?.oldest))))
+        let own = self.router.tablets().clock().shared().oldest_snapshots();
+        let peers = self.peers.borrow();
+        bounds
+            .into_iter()
+            .try_fold(own, |all, report| Some(all.earlier(&peers.0.get(&NodeId(report.ok()?.node))?.oldest)))
     }
 
     /// The same for the nodes that are not known to be unreachable, with a short wait for their replies. Returns their wall clocks.
@@ -146,17 +178,29 @@ impl Horizon {
                 peers.record(report, number == 0);
             }
         }
+        let forgets = self.router.tablets().own().is_broken(Broken::ForgetsDatabaseReaders);
+        for sent in &reports.databases {
+            if let Some(peer) = peers.0.get_mut(&NodeId(sent.node)) {
+                let misplaced = || Horizons::new(Timestamp(sent.common), [(DatabaseId(0), peer.oldest.least())]);
+                peer.oldest = peer.oldest.later(&if forgets { misplaced() } else { decode(sent) });
+            }
+        }
     }
 
     /// This node's report, and those that it relays.
     pub fn reports(&self) -> SnapshotReports {
         let sequencer = self.router.tablets().clock().shared();
         let serial = u64::try_from(self.router.env().wall_micros()).unwrap_or(0);
-        let own = Peer { oldest: sequencer.oldest_snapshot(), serial, silent_rounds: 0 };
+        let own = Peer { oldest: sequencer.oldest_snapshots(), serial, silent_rounds: 0 };
         let peers = self.peers.borrow();
-        let all = std::iter::once((self.router.node(), own)).chain(peers.live());
-        let nodes = all.map(|(node, peer)| SnapshotReport { node: node.0, oldest: peer.oldest.0, serial: peer.serial });
-        SnapshotReports { clock: sequencer.last().0, nodes: nodes.collect() }
+        let all = || std::iter::once((self.router.node(), &own)).chain(peers.live());
+        let nodes = all().map(|(node, peer)| SnapshotReport {
+            node: node.0,
+            oldest: peer.oldest.least().0,
+            serial: peer.serial,
+        });
+        let databases = all().filter_map(|(node, peer)| encode(node, &peer.oldest)).collect();
+        SnapshotReports { clock: sequencer.last().0, nodes: nodes.collect(), databases }
     }
 }
 

@@ -8,7 +8,7 @@
 use super::{Kv, Transaction, WriteBatch};
 use crate::{
     base::{
-        ids::{IndexId, NodeId, PartitionId, Seat, ShardId, TransactionId},
+        ids::{DatabaseId, IndexId, NodeId, PartitionId, Seat, ShardId, TransactionId},
         key,
         sqlstate::SqlState,
         time::Timestamp,
@@ -66,7 +66,8 @@ impl OutcomeRow {
         let attempt = async || commit(Transaction::begin_current(kv).await?, vec![Status::InProgress.write(id)]).await;
         let at = with_retries(kv, attempt).await?;
         kv.router().tablets().clock().shared().saw(at);
-        Ok(OutcomeRow { written: kv.router().tablets().own().begin_snapshot() })
+        // No database has the id 0, so the snapshot holds back only the system tables.
+        Ok(OutcomeRow { written: kv.router().tablets().own().snapshots().begin_in(Some(DatabaseId(0))) })
     }
 
     /// The last write of the transaction. After an error it must be rolled back.
@@ -164,7 +165,7 @@ pub(super) async fn with_retries<T>(kv: &Kv, attempt: impl AsyncFn() -> Result<T
         match attempt().await {
             Err(error) if may_pass(&error) && env.now() < until => env.sleep(RETRY_PAUSE).await,
             Err(error) if error.effect() == Effect::Unknown => {
-                let message = "the system partition does not answer";
+                let message = "the system tablet does not answer";
                 return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
                     .with_hint("Run the transaction again.")
                     .with_cause(error));

@@ -35,6 +35,9 @@ type Part = (StorageId, Option<IndexId>);
 type Dropped = BTreeMap<Part, Timestamp>;
 
 impl TabletSet {
+    /// How long after a drop every tree knows of it, unless a snapshot is older. One round notices it, and the next confirms it.
+    pub const DROP_DELAY: Duration = Duration::from_secs(2 * INTERVAL.as_secs() + 1);
+
     /// Collects dropped data until it is cancelled.
     pub async fn collect_dropped_data(self) {
         let mut dropped = Dropped::new();
@@ -73,7 +76,10 @@ impl TabletSet {
 
     /// Tells every tree what no snapshot can read any more, and records what is to follow.
     fn mark_dropped(&self, found: &mut Dropped) {
-        let horizon = self.clock().shared().horizon();
+        let sequencer = self.clock().shared();
+        let (least, horizons) = (sequencer.horizon(), sequencer.horizons());
+        let horizon_of =
+            |storage| sequencer.newest_catalog().database_of(storage).map_or(least, |it| horizons.of(it).max(least));
         let trees = self.trees();
         let parts = self.without_owner(&trees);
         found.retain(|part, _| parts.contains(part));
@@ -82,7 +88,7 @@ impl TabletSet {
             // Later than any snapshot by now, also of statements that know the catalog of before.
             let since = *found.entry(part).or_insert_with(|| self.clock().next());
             match part {
-                _ if since > horizon => {}
+                (storage, _) if since > least && since > horizon_of(storage) => {}
                 (storage, None) => drop(gone.storages.insert(storage)),
                 (storage, Some(index)) => drop(gone.indexes.insert((storage, index))),
             }

@@ -23,6 +23,7 @@ use super::{
     record::{Decision, Encoder},
     sequencer::Sequencer,
 };
+use crate::storage::lsm::later::ByStorage;
 use crate::{
     base::{ids::TransactionId, time::Timestamp},
     error::{Error, Result},
@@ -174,7 +175,22 @@ impl Retained {
         let horizon = self.sequencer.horizon().min(self.horizon_limit.get().max(Timestamp(1)));
         if horizon > self.retention.horizon.get() {
             self.retention.horizon.set(horizon);
+            self.retention.later.forget_until(horizon);
         }
+    }
+
+    /// The horizons of the storages whose databases lack the oldest readers.
+    pub fn later_horizons(&self) -> ByStorage {
+        let horizons = self.sequencer.horizons();
+        let (least, limit) = (horizons.least().max(self.retention.horizon.get()), self.horizon_limit.get());
+        if !self.is_horizon_moving.get() || horizons.common().min(limit) <= least {
+            return ByStorage::default();
+        }
+        let catalog = self.sequencer.newest_catalog().get();
+        ByStorage::new(move |storage| {
+            let horizon = super::newest_catalog::database_in(&catalog, storage).map(|it| horizons.of(it).min(limit));
+            horizon.filter(|horizon| *horizon > least).unwrap_or(Timestamp::MIN)
+        })
     }
 
     /// Drops decided provisional versions from the list when the tree does not hold them any more.

@@ -7,6 +7,10 @@
 pub enum Broken {
     /// A leader installs a bulk load without logging its SSTables.
     UnshippedSstables,
+    /// A write does not delete the long values that its row has no more.
+    LeaksLongValues,
+    /// A write refers to a long value in the tree although a pending commit replaces it.
+    KeepsReplacedValues,
     /// An elected replica serves before it has written the SSTables that it was sent.
     ServesBeforeIngestion,
     /// A follower takes SSTables however many it has yet to write.
@@ -17,6 +21,10 @@ pub enum Broken {
     UnsealedHistory,
     /// Nodes keep old versions only for the newest sample of the time map.
     CollectsHistory,
+    /// The readers of other nodes hold back only the system tables, not their databases.
+    ForgetsDatabaseReaders,
+    /// `VACUUM FULL` writes rows back without checking that they are unchanged.
+    ErasesBlindly,
     /// Tablets that only hold history count for whether a node is safe to stop.
     NeedsUnusedTablets,
     /// A leader skips the read barrier of a transaction however long ago a quorum has heard from it.
@@ -157,6 +165,8 @@ pub enum Broken {
     IgnoresPendingVersion,
     /// An autocommit change that writes nothing replies before the version that it has read is durable.
     RepliesBeforeDurable,
+    /// A large change rechecks the versions that its snapshot shows, and writes over the newer ones.
+    RechecksOldVersions,
 }
 
 impl Broken {

@@ -78,7 +78,7 @@ impl Transactions {
         }
         let retention = &self.0.retained.retention;
         // Compaction drops tombstones up to the horizon.
-        let Some((version, _)) = self.0.lsm.newest(key).await? else { return Ok((None, retention.horizon.get())) };
+        let Some((version, _)) = self.0.lsm.newest(key).await? else { return Ok((None, retention.horizon_of(key))) };
         let changed = match retention.provisional.borrow().get(version) {
             None => version,
             Some(Resolution::Committed(at)) => at,

@@ -3,14 +3,21 @@
 //! Deltas are applied here, once for the node, so that the catalogs of all cores share their descriptors.
 
 use crate::{
-    base::time::Timestamp,
+    base::{
+        ids::{DatabaseId, StorageId},
+        time::Timestamp,
+    },
     catalog::{Catalog, Delta, DeltaLog, replacement},
     error::Result,
 };
+use std::collections::BTreeMap;
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError,
     atomic::{AtomicU64, Ordering},
 };
+
+/// The most dropped storages whose databases are remembered. Others wait for the readers of all databases.
+const DROPPED_MAX: usize = 4096;
 
 /// A catalog whose version can be read without a lock.
 #[derive(Debug, Default)]
@@ -28,6 +35,7 @@ struct State {
     catalog: Arc<Catalog>,
     /// Empty, or ends with the version of `catalog`.
     log: DeltaLog,
+    dropped: BTreeMap<StorageId, DatabaseId>,
 }
 
 impl NewestCatalog {
@@ -104,7 +112,21 @@ impl NewestCatalog {
         self.lock().log.since(base)
     }
 
+    /// The database of a storage, also of one that was dropped lately.
+    pub fn database_of(&self, storage: StorageId) -> Option<DatabaseId> {
+        let state = self.lock();
+        database_in(&state.catalog, storage).or_else(|| state.dropped.get(&storage).copied())
+    }
+
     fn replace(&self, state: &mut State, catalog: Arc<Catalog>) {
+        let changed = catalog.tables_changed_since(&state.catalog);
+        let storages = changed.into_iter().filter_map(|id| Some(state.catalog.table(id)?.storage));
+        for storage in storages.filter(|storage| catalog.is_gone(*storage)) {
+            if state.dropped.len() >= DROPPED_MAX {
+                state.dropped.pop_first();
+            }
+            state.dropped.extend(database_in(&state.catalog, storage).map(|database| (storage, database)));
+        }
         self.floor.store(replacement::oldest_checkpoint(&catalog).map_or(0, |oldest| oldest.0), Ordering::SeqCst);
         self.version.store(catalog.version(), Ordering::Release);
         state.catalog = catalog;
@@ -113,4 +135,9 @@ impl NewestCatalog {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The database of a storage. System tables and temporary tables have none.
+pub(super) fn database_in(catalog: &Catalog, storage: StorageId) -> Option<DatabaseId> {
+    Some(catalog.schema(catalog.table_of_storage(storage)?.schema)?.database)
 }

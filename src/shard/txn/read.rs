@@ -4,8 +4,8 @@ use super::{
     Broken, Failure, ReadView, Transactions, buffer::Own, gate::Gate, pending::Pending, scan::Range, state::Counters,
 };
 use crate::{
-    base::{boxed::boxed, key, time::Timestamp},
-    storage::lsm::{Cached, ValueRef, View},
+    base::{boxed::boxed, key, row::long::Unread, time::Timestamp},
+    storage::lsm::{Cached, RowLookup, ValueRef, View},
 };
 use std::ops::Bound;
 
@@ -27,27 +27,52 @@ pub enum Look<R> {
 
 impl Transactions {
     /// Gives the value of a key to `read`, without copying it. `None` if the key has none.
-    pub async fn get_with<R>(
+    #[inline]
+    pub fn get_with<R>(
         &self,
         view: &ReadView,
         key: &[u8],
         read: impl FnOnce(&[u8]) -> R,
+    ) -> impl Future<Output = Result<Option<R>, Failure>> {
+        self.get_columns(view, key, Unread::default(), read)
+    }
+
+    /// The same for a reader that does not decode some columns of a row.
+    pub async fn get_columns<R>(
+        &self,
+        view: &ReadView,
+        key: &[u8],
+        unread: Unread,
+        read: impl FnOnce(&[u8]) -> R,
     ) -> Result<Option<R>, Failure> {
         let mut read = Some(read);
         let mut once = |value: &[u8]| read.take().map(|read| read(value));
-        if let Look::Value(value) | Look::Own(value) = self.look_with(view, key, &mut once)? {
+        if let Look::Value(value) | Look::Own(value) = self.look_columns(view, key, unread, &mut once)? {
             return Ok(value.flatten());
         }
-        let value = boxed(self.await_version(view, key)).await?;
+        let value = boxed(self.await_version(view, key, unread)).await?;
         // An abort during the read lets the tree drop the transaction's provisional versions.
         self.check_own_writes(view)?;
         Ok(value.and_then(|value| once(&value)))
     }
 
-    /// The same as far as it goes without waiting.
+    /// [`Transactions::get_with`] as far as it goes without waiting.
+    #[inline]
     pub fn look_with<R>(&self, view: &ReadView, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Look<R>, Failure> {
+        self.look_columns(view, key, Unread::default(), read)
+    }
+
+    /// The same for [`Transactions::get_columns`].
+    pub fn look_columns<R>(
+        &self,
+        view: &ReadView,
+        key: &[u8],
+        unread: Unread,
+        read: impl FnOnce(&[u8]) -> R,
+    ) -> Result<Look<R>, Failure> {
         self.check_leads()?;
         self.admit_snapshot(view.snapshot)?;
+        self.admit_key(view.snapshot, key)?;
         if let Some(transaction) = view.transaction {
             let state = self.0.state.borrow();
             if let Some(open) = state.open.get(&transaction) {
@@ -64,7 +89,7 @@ impl Transactions {
             return Ok(Look::Wait(gate));
         }
         self.demand().count_read(key);
-        Ok(match self.0.lsm.get_cached(&self.tree_view(view), key)? {
+        Ok(match RowLookup::new(&self.0.lsm, unread).get_cached(&self.tree_view(view), key)? {
             Cached::Found(value) => Look::Value(Some(read(&value))),
             Cached::Absent => Look::Value(None),
             Cached::Unknown => Look::Read,
@@ -75,6 +100,7 @@ impl Transactions {
     pub fn look_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<Option<ValueRef>>, Failure> {
         self.check_leads()?;
         self.admit_snapshot(view.snapshot)?;
+        self.admit_key(view.snapshot, key)?;
         if self.commit_before(view, key).is_some() {
             return Ok(None);
         }
@@ -90,12 +116,12 @@ impl Transactions {
     pub async fn get_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<ValueRef>, Failure> {
         match self.look_version(view, key)? {
             Some(version) => Ok(version),
-            None => boxed(self.await_version(view, key)).await,
+            None => boxed(self.await_version(view, key, Unread::default())).await,
         }
     }
 
     /// The part of a read that waits for pending commits and for the disk.
-    async fn await_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<ValueRef>, Failure> {
+    async fn await_version(&self, view: &ReadView, key: &[u8], unread: Unread) -> Result<Option<ValueRef>, Failure> {
         while let Some(gate) = self.commit_before(view, key) {
             // A hot row always has a pending commit, so a reader without a snapshot takes the one that is the newest now.
             let newest =
@@ -103,7 +129,7 @@ impl Transactions {
             Counters::count(&self.0.statistics.waits);
             newest.as_ref().map_or(gate, |commit| commit.gate()).wait().await;
             self.check_leads()?;
-            if let Some(commit) = newest.filter(|commit| commit.proposed >= self.0.retained.retention.horizon.get()) {
+            if let Some(commit) = newest.filter(|commit| commit.proposed >= self.0.retained.retention.horizon_of(key)) {
                 return Ok(self
                     .0
                     .lsm
@@ -111,8 +137,9 @@ impl Transactions {
                     .await?);
             }
             self.admit_snapshot(view.snapshot)?;
+            self.admit_key(view.snapshot, key)?;
         }
-        Ok(self.0.lsm.get(&self.tree_view(view), key).await?)
+        Ok(RowLookup::new(&self.0.lsm, unread).get(&self.tree_view(view), key).await?)
     }
 
     /// A copy of a key's value.

@@ -2,9 +2,14 @@
 
 use super::{Broken, Failure, ReadView, Transactions, buffer::Own, state::Counters};
 use crate::{
-    base::time::Timestamp,
+    base::{
+        boxed::boxed,
+        key::PREFIX_BYTES,
+        row::long::{self, Unread},
+        time::Timestamp,
+    },
     error::Error,
-    storage::lsm::{self, Cursor, Direction, segment::Segment},
+    storage::lsm::{self, Cursor, Direction, Joiner, segment::Segment},
 };
 use std::{cmp::Ordering, ops::Bound};
 
@@ -29,6 +34,9 @@ pub struct Scan {
     range: Range,
     direction: Direction,
     cursor: Cursor,
+    /// Present if the cursor may meet rows whose long values the reader needs.
+    joiner: Option<Joiner>,
+    unread: Unread,
     /// Where the cursor stands.
     at: At,
     /// The transaction's own writes; `None` where it has none that this statement sees.
@@ -76,7 +84,7 @@ impl Transactions {
     }
 
     /// The tree's own cursor, for a reader that does not wait or yield while it has it. `None` if the range takes a [`Scan`]: a commit
-    /// in it is pending, the transaction has buffered writes in it, or the read fails.
+    /// in it is pending, the transaction has buffered writes in it, its rows may be split, or the read fails.
     #[inline]
     pub(crate) fn try_cursor(&self, view: &ReadView, range: Range, direction: Direction) -> Option<Cursor> {
         self.0.sequencer.saw(view.snapshot);
@@ -85,15 +93,37 @@ impl Transactions {
             state.readable(transaction).is_some_and(|open| open.buffer.next_in(keys, view.statement, false).is_some())
         };
         let is_pending = self.commit_in_range(view, &range).is_some() && !self.is_broken(Broken::ProbesPastCommits);
-        if is_pending || view.transaction.is_some_and(has_written) {
+        if is_pending || self.may_need_join(&range, Unread::default()) || view.transaction.is_some_and(has_written) {
             return None;
         }
-        self.admit_snapshot(view.snapshot).ok()?;
+        self.admit_range(view.snapshot, &range).ok()?;
         self.check_leads().ok()?;
         self.check_own_writes(view).ok()?;
         let cursor = self.0.lsm.cursor(self.tree_view(view), range, direction);
         self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         Some(cursor)
+    }
+
+    /// A reader of one database never scans across storages, so the first key decides.
+    #[inline]
+    fn admit_range(&self, snapshot: Timestamp, range: &Range) -> Result<(), Failure> {
+        if let Bound::Included(start) | Bound::Excluded(start) = &range.0 {
+            self.admit_key(snapshot, start)?;
+        }
+        self.admit_snapshot(snapshot)
+    }
+
+    #[inline]
+    fn may_need_join(&self, range: &Range, unread: Unread) -> bool {
+        let columns = self.0.lsm.long_columns();
+        // A bound that is shorter than a prefix may lie before rows.
+        !columns.is_empty()
+            && match &range.0 {
+                Bound::Included(start) | Bound::Excluded(start) if start.len() >= PREFIX_BYTES => {
+                    columns.concern(start, unread)
+                }
+                _ => true,
+            }
     }
 
     async fn open_scan(&self, view: ReadView, range: Range, direction: Direction, is_resumed: bool) -> Scan {
@@ -110,7 +140,7 @@ impl Transactions {
         // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
         let outlasts_leader = is_resumed && self.has_handed_over() && !self.had_commit_in_range(&view, &range);
         let check_leader = |()| if outlasts_leader { Ok(()) } else { self.check_leads() };
-        let admitted = self.admit_snapshot(view.snapshot).and_then(check_leader);
+        let admitted = self.admit_range(view.snapshot, &range).and_then(check_leader);
         let refusal = match admitted.and_then(|()| self.check_own_writes(&view)) {
             Err(Failure::Error(error)) => Some(error),
             _ => None,
@@ -128,12 +158,15 @@ impl Transactions {
             range,
             direction,
             cursor,
+            joiner: None,
+            unread: Unread::default(),
             at: At::Behind,
             overlay,
             from_overlay: false,
             sees_spilled,
             refused: refusal,
         };
+        scan.open_joiner();
         scan.advance_overlay();
         // Writes elsewhere need not slow this range down.
         scan.overlay.take_if(|overlay| overlay.next.is_none());
@@ -155,13 +188,56 @@ impl Scan {
         if let Some(error) = &self.refused {
             return Err(error.clone().into());
         }
-        if self.overlay.is_some() {
-            self.transactions.check_own_writes(&self.view)?;
-            return self.try_next_of_both();
-        }
-        if self.sees_spilled {
+        if self.overlay.is_some() || self.sees_spilled {
             self.transactions.check_own_writes(&self.view)?;
         }
+        if self.overlay.is_some() || self.joiner.is_some() { self.try_next_whole() } else { self.try_next_stored() }
+    }
+
+    /// Declares the columns that the reader does not decode, before the first step. Their long values are not read.
+    #[inline]
+    pub(crate) fn leave_unread(&mut self, unread: Unread) {
+        self.unread = unread;
+        if self.joiner.is_some() && !self.needs_joiner() {
+            self.joiner = None;
+        }
+    }
+
+    /// A reader without a snapshot may meet the first split row of its table on the way.
+    #[inline]
+    fn needs_joiner(&self) -> bool {
+        self.view.snapshot == Timestamp::MAX || self.transactions.may_need_join(&self.range, self.unread)
+    }
+
+    #[inline]
+    fn open_joiner(&mut self) {
+        if self.needs_joiner() {
+            self.joiner = Some(Joiner::new(&self.transactions.0.lsm, self.transactions.tree_view(&self.view)));
+        }
+    }
+
+    /// Whether the reader can take the stored values as they are.
+    #[inline]
+    fn is_plain(&self) -> bool {
+        self.overlay.is_none() && (self.joiner.is_none() || !self.transactions.may_need_join(&self.range, self.unread))
+    }
+
+    fn try_next_whole(&mut self) -> Result<Step, Failure> {
+        while !self.joiner.as_ref().is_some_and(Joiner::is_waiting) {
+            let step = if self.overlay.is_some() { self.try_next_of_both()? } else { self.try_next_stored()? };
+            if step != Step::Entry || self.from_overlay || self.joiner.is_none() {
+                return Ok(step);
+            } else if long::column_of(self.cursor.key()).is_none() {
+                break;
+            }
+        }
+        let (Some(joiner), cursor) = (&mut self.joiner, &self.cursor) else { return Ok(Step::Entry) };
+        let is_whole = joiner.try_join((cursor.key(), cursor.value()), cursor.timestamp(), self.unread)?;
+        Ok(if is_whole { Step::Entry } else { Step::Load })
+    }
+
+    #[inline(always)]
+    fn try_next_stored(&mut self) -> Result<Step, Failure> {
         Ok(match self.cursor.try_next()? {
             lsm::Step::Entry => Step::Entry,
             lsm::Step::Load => Step::Load,
@@ -206,12 +282,10 @@ impl Scan {
         }
     }
 
-    /// Walks on over entries that lie side by side; see [`Cursor::drain`]. Gives nothing where the transaction has written.
+    /// Walks on over entries that lie side by side; see [`Cursor::drain`]. Gives nothing where the transaction has written, or
+    /// rows may need their long values.
     pub fn drain<'a>(&'a mut self, wanted: usize, values: &mut Vec<&'a [u8]>) -> Result<(), Failure> {
-        match &self.overlay {
-            None => Ok(self.cursor.drain(wanted, values)?),
-            Some(_) => Ok(()),
-        }
+        if self.is_plain() { Ok(self.cursor.drain(wanted, values)?) } else { Ok(()) }
     }
 
     /// See [`Cursor::has_passed_newer`].
@@ -222,7 +296,7 @@ impl Scan {
     /// See [`Cursor::is_at_segment`]. Never where the transaction has written.
     #[inline]
     pub(crate) fn is_at_segment(&mut self) -> bool {
-        self.overlay.is_none() && self.cursor.is_at_segment()
+        self.is_plain() && self.cursor.is_at_segment()
     }
 
     /// See [`Cursor::take_known_segment`].
@@ -237,7 +311,10 @@ impl Scan {
 
     /// Does the I/O that `Step::Load` asked for.
     pub async fn load(&mut self) -> Result<(), Failure> {
-        self.cursor.load().await?;
+        match self.joiner.as_mut().filter(|joiner| joiner.is_waiting()) {
+            Some(joiner) => boxed(joiner.load()).await?,
+            None => self.cursor.load().await?,
+        }
         Ok(())
     }
 
@@ -266,7 +343,7 @@ impl Scan {
     pub fn value(&self) -> &[u8] {
         match &self.overlay {
             Some(overlay) if self.from_overlay => &overlay.current.1,
-            _ => self.cursor.value(),
+            _ => self.joiner.as_ref().and_then(Joiner::row).unwrap_or_else(|| self.cursor.value()),
         }
     }
 
@@ -281,7 +358,8 @@ impl Scan {
             let next = overlay.next.as_ref().and_then(|(_, value)| value.as_ref());
             overlay.current.1.len() + next.map_or(0, Vec::len)
         };
-        self.cursor.held_bytes() + self.overlay.as_ref().map_or(0, own)
+        let joined = self.joiner.as_ref().and_then(Joiner::row).map_or(0, <[u8]>::len);
+        self.cursor.held_bytes() + joined + self.overlay.as_ref().map_or(0, own)
     }
 
     /// Ends a scan that stands on an entry (so not right after `drain`); gives the range that is left, with that entry or
@@ -336,6 +414,7 @@ impl Scan {
         let range = (low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec));
         self.cursor = self.transactions.0.lsm.cursor(self.transactions.tree_view(&self.view), range, self.direction);
         self.at = At::Behind;
+        self.open_joiner();
         self.advance_overlay();
     }
 }

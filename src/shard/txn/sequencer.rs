@@ -8,8 +8,15 @@
 //! - [`Sequencer::oldest_snapshot`] is never above a snapshot that is open on this node, nor above one that it will take later.
 //! - On a single node that is the [`Sequencer::horizon`]. In a cluster the horizon is the least of all live nodes.
 
-use super::waits::Waits;
-use crate::base::{ids::ShardId, limits::OWN_EPOCHS_MAX, time::Timestamp};
+use super::{
+    horizons::{Horizons, Parked},
+    waits::Waits,
+};
+use crate::base::{
+    ids::{DatabaseId, ShardId},
+    limits::OWN_EPOCHS_MAX,
+    time::Timestamp,
+};
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering, fence},
     time::Duration,
@@ -38,10 +45,11 @@ pub struct Sequencer {
     handed_at_millis: AtomicU64,
     /// See [`Sequencer::note_answered`].
     is_answered: AtomicBool,
-    /// By core: a lower bound of its open snapshots, or [`NO_SNAPSHOT`].
+    /// By core: a lower bound of its open snapshots that are not parked, or [`NO_SNAPSHOT`].
     oldest: Box<[Padded]>,
     /// The last horizon that the nodes of a cluster have agreed on.
     cluster_horizon: Padded,
+    parked: Parked,
     floor: AtomicU64,
     /// See [`Sequencer::note_deposed`].
     deposed: AtomicU64,
@@ -100,6 +108,7 @@ impl Sequencer {
             is_answered: AtomicBool::new(false),
             oldest,
             cluster_horizon: Padded(AtomicU64::new(0)),
+            parked: Parked::new(),
             floor: AtomicU64::new(0),
             deposed: AtomicU64::new(0),
             peers_version: AtomicU64::new(0),
@@ -297,6 +306,27 @@ impl Sequencer {
 
     /// A lower bound of the snapshots that are open on this node, and of all that it will take.
     pub fn oldest_snapshot(&self) -> Timestamp {
+        self.oldest_unparked().min(self.parked.oldest())
+    }
+
+    /// The same for each database.
+    pub fn oldest_snapshots(&self) -> Horizons {
+        self.parked.below(self.oldest_unparked())
+    }
+
+    /// The horizon of each database. In a cluster silent members count too, so [`Sequencer::horizon`] may be later.
+    pub fn horizons(&self) -> Horizons {
+        if self.follows { self.parked.agreed() } else { self.oldest_snapshots() }
+    }
+
+    /// No member of the cluster reads below these any more.
+    pub fn advance_horizons(&self, horizons: &Horizons) {
+        self.observe(horizons.common());
+        self.parked.agree(horizons);
+    }
+
+    /// Must be read before the parked snapshots: a core parks a snapshot before it raises its slot.
+    fn oldest_unparked(&self) -> Timestamp {
         let last = self.last().min(self.history.get()).0;
         fence(Ordering::SeqCst);
         let oldest = self.oldest.iter().map(|slot| slot.0.load(Ordering::Acquire)).min().unwrap_or(NO_SNAPSHOT);
@@ -306,12 +336,15 @@ impl Sequencer {
     }
 }
 
+/// The time of a snapshot, and the only database that it reads, if any.
+type Scoped = (Timestamp, Option<DatabaseId>);
+
 /// The snapshots that are open on one core.
 pub struct Snapshots {
     sequencer: std::sync::Arc<Sequencer>,
     shard: ShardId,
-    /// Open snapshots, ascending, and how many guards share each. New ones nearly always go last.
-    open: std::cell::RefCell<Vec<(Timestamp, usize)>>,
+    /// Those that are not parked, ascending, and how many guards share each. New ones nearly always go last.
+    open: std::cell::RefCell<Vec<(Scoped, usize)>>,
 }
 
 impl Snapshots {
@@ -322,76 +355,105 @@ impl Snapshots {
 
     /// Opens a snapshot of now.
     pub fn begin(self: &std::rc::Rc<Snapshots>) -> Snapshot {
-        // While an older snapshot is open its slot value covers this one too.
-        let is_first = self.open.borrow().is_empty();
-        self.add(if is_first { self.sequencer.register(self.shard) } else { self.sequencer.last() })
+        self.begin_in(None)
     }
 
-    fn add(self: &std::rc::Rc<Snapshots>, timestamp: Timestamp) -> Snapshot {
+    /// The same for a reader of one database and the system tables, or with `None` of everything.
+    pub fn begin_in(self: &std::rc::Rc<Snapshots>, database: Option<DatabaseId>) -> Snapshot {
+        // While an older snapshot is open its slot value covers this one too.
+        let is_first = self.open.borrow().is_empty();
+        self.add((if is_first { self.sequencer.register(self.shard) } else { self.sequencer.last() }, database))
+    }
+
+    fn add(self: &std::rc::Rc<Snapshots>, scoped: Scoped) -> Snapshot {
         let mut open = self.open.borrow_mut();
-        match open.binary_search_by_key(&timestamp, |(at, _)| *at) {
+        match open.binary_search_by_key(&scoped, |(it, _)| *it) {
             Ok(place) => open[place].1 += 1,
-            Err(place) => open.insert(place, (timestamp, 1)),
+            Err(place) => open.insert(place, (scoped, 1)),
         }
-        Snapshot { timestamp, registry: self.clone() }
+        Snapshot { scoped, registry: self.clone() }
     }
 
     /// Opens a snapshot of a later time than one that is open: what it sees is kept for the other's sake already.
     pub fn begin_later(self: &std::rc::Rc<Snapshots>, than: &Snapshot, timestamp: Timestamp) -> Snapshot {
-        self.add(timestamp.max(than.timestamp))
+        let scoped = (timestamp.max(than.timestamp()), than.scoped.1);
+        match scoped {
+            // The other is parked, so the slot may not cover this one.
+            (at, Some(database)) if self.open.borrow().binary_search_by_key(&than.scoped, |(it, _)| *it).is_err() => {
+                self.sequencer.parked.change((at, database, self.shard), 1);
+                Snapshot { scoped, registry: self.clone() }
+            }
+            _ => self.add(scoped),
+        }
     }
 
     /// Opens a snapshot of the past, unless it is below the history floor. The slot is stored before the floor is checked, and
     /// [`Sequencer::oldest_snapshot`] reads them in the other order, so one of the two holds the horizon.
     pub fn begin_past(self: &std::rc::Rc<Snapshots>, timestamp: Timestamp) -> Option<Snapshot> {
-        let snapshot = self.add(timestamp);
+        let snapshot = self.add((timestamp, None));
         self.sequencer.set_oldest(self.shard, self.oldest());
         fence(Ordering::SeqCst);
         self.sequencer.history.covers(timestamp).then_some(snapshot)
     }
 
-    /// How many snapshots are open.
-    pub fn count(&self) -> usize {
-        self.open.borrow().iter().map(|(_, count)| count).sum()
+    /// From now on, the open snapshots of one database hold back no other (`horizons.rs`).
+    pub fn park(&self) {
+        self.open.borrow_mut().retain(|&((at, database), count)| {
+            let Some(database) = database else { return true };
+            self.sequencer.parked.change((at, database, self.shard), count as isize);
+            false
+        });
+        self.sequencer.set_oldest(self.shard, self.oldest());
     }
 
-    /// The oldest open one.
+    /// How many snapshots are open.
+    pub fn count(&self) -> usize {
+        self.open.borrow().iter().map(|(_, count)| count).sum::<usize>() + self.sequencer.parked.count_on(self.shard)
+    }
+
+    /// The oldest one that is not parked.
     pub fn oldest(&self) -> Option<Timestamp> {
-        self.open.borrow().first().map(|(timestamp, _)| *timestamp)
+        self.open.borrow().first().map(|((timestamp, _), _)| *timestamp)
     }
 }
 
 /// An open snapshot: while it lives, all that it sees is kept.
 pub struct Snapshot {
-    timestamp: Timestamp,
+    scoped: Scoped,
     registry: std::rc::Rc<Snapshots>,
 }
 
 impl Snapshot {
     /// Everything committed up to here is seen.
     pub fn timestamp(&self) -> Timestamp {
-        self.timestamp
+        self.scoped.0
     }
 }
 
 impl Clone for Snapshot {
     fn clone(&self) -> Snapshot {
-        self.registry.add(self.timestamp)
+        self.registry.begin_later(self, self.timestamp())
     }
 }
 
 impl Drop for Snapshot {
     fn drop(&mut self) {
-        let mut open = self.registry.open.borrow_mut();
-        let Ok(place) = open.binary_search_by_key(&self.timestamp, |(at, _)| *at) else { return };
+        let Snapshots { sequencer, shard, open } = &*self.registry;
+        let mut open = open.borrow_mut();
+        // Equal guards are interchangeable, so it does not matter which of them were parked.
+        let Ok(place) = open.binary_search_by_key(&self.scoped, |(it, _)| *it) else {
+            if let (at, Some(database)) = self.scoped {
+                sequencer.parked.change((at, database, *shard), -1);
+            }
+            return;
+        };
         open[place].1 -= 1;
         if open[place].1 > 0 {
             return;
         }
         open.remove(place);
         if place == 0 {
-            let oldest = open.first().map(|(oldest, _)| *oldest);
-            self.registry.sequencer.set_oldest(self.registry.shard, oldest);
+            sequencer.set_oldest(*shard, open.first().map(|((oldest, _), _)| *oldest));
         }
     }
 }

@@ -312,7 +312,10 @@ impl Transactions {
             let is_new = |open: &mut Open| open.claims.len() > claims || open.buffer.newest(&write.key) == Own::Nothing;
             (if is_strongest { is_new(writer.open(&mut state)?) } else { needs_lock }, spilled)
         };
-        if spilled.is_some_and(|view| self.0.lsm.rules_out_conflict(&view, &write.key)) {
+        // A long row is compared with its stored version later, which must be in the cache then.
+        if spilled.is_some_and(|view| {
+            !super::long_values::is_long(write.value()) && self.0.lsm.rules_out_conflict(&view, &write.key)
+        }) {
             return self.check_and_buffer(writer, write, Newest::Absent, is_new);
         }
         match if matches!(known, Newest::Unknown) { self.0.lsm.newest_cached(&write.key)? } else { known } {
@@ -380,6 +383,7 @@ impl Transactions {
         if snapshot < self.0.retained.retention.horizon.get() && self.0.sequencer.follows() {
             return Err(super::failure::snapshot_too_old());
         }
+        self.admit_key(snapshot, key)?;
         let Newest::Version { at, live } = newest else { return Ok(None) };
         let resolution = self.0.retained.retention.provisional.borrow().get(at);
         let committed = match resolution {

@@ -48,12 +48,12 @@ pub(super) fn bind_utility(binder: &mut Binder<'_>, tree: &UtilityTree) -> Resul
             Utility::Prepare { name: name.clone(), types: types?, statement: statement.clone() }
         }
         UtilityTree::Execute { name, arguments } => execute(binder, name, arguments, None)?,
-        UtilityTree::Vacuum { tables, analyze, verbose } => {
+        UtilityTree::Vacuum { full, tables, analyze, verbose } => {
             if !analyze && tables.iter().any(|tree| !tree.columns.is_empty()) {
                 let message = "ANALYZE option must be specified when a column list is provided";
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            Utility::Vacuum { tables: analyzed(binder, tables)?, analyze: *analyze, verbose: *verbose }
+            Utility::Vacuum { full: *full, tables: analyzed(binder, tables)?, analyze: *analyze, verbose: *verbose }
         }
         UtilityTree::Analyze { tables, verbose } => {
             Utility::Analyze { tables: analyzed(binder, tables)?, verbose: *verbose }

@@ -214,18 +214,20 @@ impl Reader<'_, '_> {
 
     fn vacuum(&mut self) -> Result<UtilityTree> {
         self.parser.next_token();
-        let (mut analyze, mut verbose) = (false, false);
+        let (mut full, mut analyze, mut verbose) = (false, false, false);
         if self.parser.consume_token(&Token::LParen) {
             let options = self.options("VACUUM", VACUUM_OPTIONS)?;
+            full = is_on(&options, "full");
             (analyze, verbose) = (is_on(&options, "analyze"), is_on(&options, "verbose"));
         } else {
             for word in ["full", "freeze", "verbose", "analyze", "analyse"] {
                 let accepted = self.accept(word);
+                full |= accepted && word == "full";
                 analyze |= accepted && word.starts_with("analy");
                 verbose |= accepted && word == "verbose";
             }
         }
-        Ok(UtilityTree::Vacuum { tables: self.tables()?, analyze, verbose })
+        Ok(UtilityTree::Vacuum { full, tables: self.tables()?, analyze, verbose })
     }
 
     fn analyze(&mut self) -> Result<UtilityTree> {

@@ -47,6 +47,7 @@ pub enum UtilityTree {
         arguments: Vec<ast::Expr>,
     },
     Vacuum {
+        full: bool,
         tables: Vec<AnalyzeTree>,
         analyze: bool,
         verbose: bool,

@@ -36,7 +36,7 @@ pub(super) fn small_plan(seed: u64, nodes: u32) -> Plan {
     Plan { nodes, restarts, settings: Settings { tablets_per_core: 1, ..Settings::default() }, ..plan(seed) }
 }
 
-async fn set_retention(scenario: &Scenario, seconds: u64) {
+pub(super) async fn set_retention(scenario: &Scenario, seconds: u64) {
     let (shard, until) = (shard(&scenario.machines.all[0]), scenario.env.now() + HEALED_MAX);
     let change = Change::Set { name: "history_retention".into(), value: Some(seconds) };
     while let Err(error) = shard.control().change_topology(change.clone()).await {

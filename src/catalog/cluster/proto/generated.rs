@@ -118,6 +118,24 @@ pub struct SnapshotReports {
     pub clock: u64,
     #[prost(message, repeated, tag = "2")]
     pub nodes: ::prost::alloc::vec::Vec<SnapshotReport>,
+    /// Only for the nodes whose databases differ. Without it, a node's report holds for all databases.
+    #[prost(message, repeated, tag = "3")]
+    pub databases: ::prost::alloc::vec::Vec<DatabaseHorizons>,
+}
+/// For each database, a lower bound of the open and future snapshots.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DatabaseHorizons {
+    /// 0 for the whole cluster.
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// For the databases that are not listed.
+    #[prost(fixed64, tag = "2")]
+    pub common: u64,
+    #[prost(uint32, repeated, tag = "3")]
+    pub databases: ::prost::alloc::vec::Vec<u32>,
+    /// One for each of `databases`.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub oldest: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotReport {
@@ -144,6 +162,9 @@ pub struct CompactionRequest {
     pub all: bool,
     #[prost(uint32, repeated, tag = "4")]
     pub storages: ::prost::alloc::vec::Vec<u32>,
+    /// Present if some databases have a later horizon.
+    #[prost(message, optional, tag = "5")]
+    pub databases: ::core::option::Option<DatabaseHorizons>,
 }
 /// What the first core of a node knows of the connections to all members (src/shard/shard/monitor.rs).
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -203,6 +224,9 @@ pub struct NodeMetrics {
     /// The rows of system.divergent_ops in the node's replicas.
     #[prost(message, repeated, tag = "10")]
     pub divergent: ::prost::alloc::vec::Vec<TabletRows>,
+    /// The CPU of each core; empty if they are not pinned.
+    #[prost(uint32, repeated, tag = "11")]
+    pub cpus: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiskSpace {

@@ -9,13 +9,13 @@ mod generated;
 
 pub use generated::{
     AbortedStatements, BufferedWrite, CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport,
-    CutRequest, DemandReport, DiskSpace, Event, Hint, HintCount, HintCounts, History, HistoryRequest, HotKey, HotKeys,
-    IndexDemand, JobObstacle, Latency, LeaderState, LeaderStatePart, LeaderStateRequest, LeadershipOffer, LoadReport,
-    LockedKey, LogEntry, LogListing, LogReport, LogReportRequest, Median, MedianRequest, MemtableEntry,
-    MemtableListing, Metric, NodeLink, NodeLinks, NodeMetrics, OpenTransaction, OpsFilter, PartitionDemand,
-    PartitionLoad, PartitionOps, PendingLoad, Pieces, RepairStatus, ReplicaReport, RowCounts, Sample, SampledPosition,
-    SnapshotReport, SnapshotReports, SpilledVersion, SstableEntry, SstableListing, StorageRowCounts, SurvivorReport,
-    SurvivorRequest, TabletRows, TransferReport, WeightedPosition, WrittenTable,
+    CutRequest, DatabaseHorizons, DemandReport, DiskSpace, Event, Hint, HintCount, HintCounts, History, HistoryRequest,
+    HotKey, HotKeys, IndexDemand, JobObstacle, Latency, LeaderState, LeaderStatePart, LeaderStateRequest,
+    LeadershipOffer, LoadReport, LockedKey, LogEntry, LogListing, LogReport, LogReportRequest, Median, MedianRequest,
+    MemtableEntry, MemtableListing, Metric, NodeLink, NodeLinks, NodeMetrics, OpenTransaction, OpsFilter,
+    PartitionDemand, PartitionLoad, PartitionOps, PendingLoad, Pieces, RepairStatus, ReplicaReport, RowCounts, Sample,
+    SampledPosition, SnapshotReport, SnapshotReports, SpilledVersion, SstableEntry, SstableListing, StorageRowCounts,
+    SurvivorReport, SurvivorRequest, TabletRows, TransferReport, WeightedPosition, WrittenTable,
 };
 
 /// A protobuf message as a field or the reply of a call. It is encoded only when it leaves the node.

@@ -25,6 +25,7 @@ impl Connection {
             let mut open = SessionTransaction::begin(self.core.shard.kv());
             self.cancel.limit_transaction(self.core.shard.env(), self.settings.limits().transaction);
             open.kv.set_session(self.process_id);
+            open.kv.database = Some(self.database);
             open.kv.set_level(self.settings.level());
             open.kv.recorder().set_statement_storages(&self.statement_storages);
             self.advisory.attach(self.core.shard.kv(), &mut open);

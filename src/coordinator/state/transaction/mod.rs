@@ -34,7 +34,7 @@ pub struct SessionTransaction {
     /// A statement before the running one has taken a snapshot.
     pub has_queried: bool,
     /// How many rows it has locked ahead of changing them.
-    pub(super) locks_before_change: usize,
+    pub(crate) locks_before_change: usize,
     /// See `advisory.rs`.
     pub(super) link: Option<kv::Link>,
     /// At the same positions as those of `kv`.
@@ -94,6 +94,14 @@ impl SessionTransaction {
         self.has_queried |= self.kv.snapshot().is_some();
         if self.kv.level() == kv::Level::ReadCommitted {
             self.kv.drop_snapshot();
+        }
+    }
+
+    /// Before a transaction block waits for its client, which may take hours. Portals and cursors keep their own snapshots.
+    #[inline]
+    pub fn release_idle_snapshot(&mut self) {
+        if self.kv.level() == kv::Level::ReadCommitted && self.kv.snapshot().is_some() {
+            self.end_statement_snapshot();
         }
     }
 

@@ -24,6 +24,7 @@ mod one_round;
 mod ordered;
 mod read;
 mod read_set;
+mod recheck_locks;
 mod refresh;
 mod retire;
 mod scan;
@@ -45,6 +46,7 @@ pub use inner_reads::InnerReads;
 pub use load::{InFlight, Loader};
 pub use ordered::is_conflict;
 pub use read_set::{Mark, ReadSet};
+pub use recheck_locks::{LockPass, RecheckLocks};
 pub use retire::retired_storage;
 pub use scan::Scan;
 pub(super) use second_phase::Unconfirmed;
@@ -59,7 +61,7 @@ use crate::{
     base::{
         boxed::{Boxed, boxed},
         features::Feature,
-        ids::{TableId, TabletId, TransactionId},
+        ids::{DatabaseId, TableId, TabletId, TransactionId},
         join::join_all,
         limits,
         sqlstate::SqlState,
@@ -94,6 +96,8 @@ pub struct Transaction {
     registration: Option<Registration>,
     /// Taken by the first read or write.
     snapshot: Option<Rc<Snapshot>>,
+    /// The only database that it uses, if that is known. Its snapshots then hold back no other.
+    pub database: Option<DatabaseId>,
     reads: ReadSet,
     /// Tablets that hold writes, and so take part in the commit.
     participants: BTreeSet<TabletId>,
@@ -153,6 +157,7 @@ impl Transaction {
             id,
             registration,
             snapshot: None,
+            database: None,
             reads: ReadSet::default(),
             participants: BTreeSet::new(),
             contacted: BTreeSet::new(),
@@ -254,7 +259,7 @@ impl Transaction {
         {
             return Ok(());
         }
-        let message = "a partition has got another leader during the transaction";
+        let message = "a tablet has got another leader during the transaction";
         Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again."))
     }
 

@@ -26,7 +26,8 @@ impl Transaction {
         if self.snapshot.is_none() && self.level != Level::ReadCommitted {
             self.reads.catalog = Some(self.kv.router().catalog());
         }
-        let snapshot = self.snapshot.get_or_insert_with(|| Rc::new(own.begin_snapshot())).timestamp();
+        let snapshot =
+            self.snapshot.get_or_insert_with(|| Rc::new(own.snapshots().begin_in(self.database))).timestamp();
         let transaction = (!self.participants.is_empty()).then_some(self.id);
         ReadView { snapshot, transaction, statement: self.statement + 1, schema: None, expected: Expected::Nothing }
     }
@@ -54,7 +55,8 @@ impl Transaction {
         if !self.kv.control().is_clock_current() {
             self.kv.control().catch_up().await?;
         }
-        let (view, latest) = (self.view(), Rc::new(self.kv.router().tablets().own().begin_snapshot()));
+        let (view, latest) =
+            (self.view(), Rc::new(self.kv.router().tablets().own().snapshots().begin_in(self.database)));
         Ok((ReadView { snapshot: latest.timestamp(), ..view }, latest))
     }
 

@@ -101,7 +101,7 @@ pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
         return Ok(false);
     }
     let router = transaction.kv.router();
-    let (catalog, new) = (router.catalog(), router.tablets().own().begin_snapshot());
+    let (catalog, new) = (router.catalog(), router.tablets().own().snapshots().begin_in(transaction.database));
     let reads = transaction.reads.before(None);
     let Some(moved) = compare(transaction, &reads, old.timestamp(), new.timestamp()).await? else {
         return Ok(false);
@@ -187,7 +187,7 @@ pub(super) async fn validate(
 ) -> Result<Option<Rc<Snapshot>>> {
     transaction.kv.catch_up().await?;
     let (from, catalog, router) = (transaction.view().snapshot, transaction.catalog(), transaction.kv.router());
-    let new = router.tablets().own().begin_snapshot();
+    let new = router.tablets().own().snapshots().begin_in(transaction.database);
     let mut by_tablet: BTreeMap<TabletId, Vec<Reread>> = BTreeMap::new();
     for key in keys {
         // Its table was dropped or emptied.

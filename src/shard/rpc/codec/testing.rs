@@ -355,10 +355,20 @@ pub fn requests(random: &mut Generator) -> Vec<Request> {
         }),
         Request::of(calls::ReportRowCounts),
         Request::of(calls::ExchangeSnapshotReports {
-            reports: Proto(SnapshotReports { clock: 9, nodes: vec![SnapshotReport { node: 1, oldest: 8, serial: 7 }] }),
+            reports: Proto(SnapshotReports {
+                clock: 9,
+                nodes: vec![SnapshotReport { node: 1, oldest: 8, serial: 7 }],
+                databases: Vec::new(),
+            }),
         }),
         Request::of(calls::Compact {
-            request: Proto(CompactionRequest { id: 9, horizon: 8, all: false, storages: vec![100, 101] }),
+            request: Proto(CompactionRequest {
+                id: 9,
+                horizon: 8,
+                all: false,
+                storages: vec![100, 101],
+                databases: None,
+            }),
         }),
         Request::of(calls::Mutate {
             request: Proto(multi::MutateRequest { acks: 2, seen: operation().entries, ..Default::default() }),
@@ -495,6 +505,7 @@ pub fn summary() -> Summary {
         writers: vec![TabletId(2)],
         locked: true,
         moved: Some(Timestamp(3)),
+        skipped: Vec::new(),
         measured: Measurements {
             operators: vec![measured],
             sources: vec![Measurements::default(), below],

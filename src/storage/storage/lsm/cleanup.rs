@@ -75,6 +75,8 @@ impl DeadRanges {
 /// What readers and writers tell the cleanup task of one tree.
 #[derive(Default)]
 pub struct Cleanup {
+    /// Where scans need not look until the dead entries are removed.
+    pub gaps: super::cursor::Gaps,
     /// Since the last cleanup.
     ranges: RefCell<DeadRanges>,
     skipped: Cell<u64>,
@@ -236,11 +238,32 @@ async fn hides_many_bytes(engine: &Engine, samples: &[Sample<'_>]) -> bool {
     hidden >= DEAD_BYTES_MIN.max(rewritten / REWRITES_PER_DEAD_BYTE)
 }
 
-async fn clean(engine: &Engine, ranges: Ranges) -> Result<()> {
+async fn clean(engine: &Engine, mut ranges: Ranges) -> Result<()> {
     let newest = engine.newest_applied.get().max(engine.current().version.newest());
     while engine.options.retention.horizon.get() < newest {
         engine.env.sleep(HORIZON_POLL).await;
+        // The wait may take hours, so it must not hold up the storages with later horizons.
+        let later = engine.options.retention.later.now();
+        if later.is_empty() {
+            continue;
+        }
+        let is_free = |(start, _): &(Vec<u8>, Vec<u8>)| later.of_key(start) >= newest;
+        let mut free: Ranges = ranges.extract_if(.., |range| is_free(range)).collect();
+        let is_all = ranges.is_empty() && !free.is_empty();
+        free.extend(skipped_ranges(engine).into_iter().flatten().filter(is_free));
+        free.sort();
+        free.dedup();
+        if !free.is_empty() {
+            compact(engine, free).await?;
+        }
+        if is_all {
+            return Ok(());
+        }
     }
+    compact(engine, ranges).await
+}
+
+async fn compact(engine: &Engine, ranges: Ranges) -> Result<()> {
     let began = engine.env.now();
     let outcome = async {
         engine.seal();

@@ -130,7 +130,8 @@ async fn write(engine: &Engine, memtable: &Rc<Memtable>, horizon: Timestamp, out
     let mut cursor = MemoryCursor::new(memtable.clone());
     cursor.seek(&[], Timestamp::MAX);
     let mut merge = Merge::new(vec![Source::Memory(MemorySource::new(cursor, true))], true);
-    let mut keeper = Keeper::new(horizon, provisional, engine.gone());
+    let later = engine.options.retention.later.for_removal();
+    let mut keeper = Keeper::new(horizon, provisional, engine.gone()).with_later(later, Timestamp::MIN);
     // Whether a tombstone is still needed is found out by compaction, which knows what lies deeper.
     output.write_all(&mut merge, &mut keeper, &|_| true).await
 }

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! What it does not do: it has no log (the owner replays one from `flushed` on, and only then lets the tree begin to write),
-//! knows no transactions (see `retention` for what it is told), shares nothing with other cores, and keeps large values where small
-//! ones are, as to keep them apart was measured not to pay (`docs/benchmarking.md`).
+//! knows no transactions (see `retention` for what it is told), shares nothing with other cores, and has no value log: the long
+//! values of a row are ordinary entries under keys of their own (`long`).
 //!
 //! Invariants: what a manifest edit says is durable before anybody relies on it; a reader's snapshot does not change;
 //! whatever fails a checksum is an error that names the file and the offset, never data; memory stays within `Options`
@@ -33,7 +33,9 @@ mod hints;
 mod image;
 mod ingest;
 mod inspect;
+pub mod later;
 mod latest;
+mod long;
 mod lookup;
 pub mod manifest;
 mod memory;
@@ -71,6 +73,7 @@ pub use image::{Arriving, Image, Imaging, clear, is_tree};
 pub use ingest::Sstable;
 pub use inspect::{NewestVersions, sstables_of};
 pub use latest::Latest;
+pub use long::{Joiner, LongColumns, RowLookup};
 pub use manifest::reached::{Extent, Reached};
 pub use memory::SharedMemory;
 pub use options::{Compression, Options};
@@ -82,12 +85,12 @@ pub use stored::{Gap, Stored, StoredVersion, open_table};
 pub use throttle::Backlog;
 pub use value::ValueRef;
 
-use crate::base::limits;
 use crate::base::time::Timestamp;
 use crate::base::{
     boxed::{Boxed, boxed},
     ids::StorageId,
 };
+use crate::base::{limits, row::long::Unread};
 use crate::env::{Env, Task, TaskClass};
 use crate::error::{Error, Result};
 use crate::storage::log::LogPosition;
@@ -288,29 +291,18 @@ impl Lsm {
     /// The newest version the view sees, without waiting or allocating.
     #[inline]
     pub fn get_cached(&self, view: &View, key: &[u8]) -> Result<Cached> {
-        let engine = self.engine();
-        let snapshot = engine.snapshot.borrow();
-        Ok(match engine.find_visible(&snapshot, &Held::in_cache(&engine.store), view, key)? {
-            Lookup::Found(version) => version.value.map_or(Cached::Absent, Cached::Found),
-            Lookup::Absent => Cached::Absent,
-            Lookup::Need(_) => Cached::Unknown,
-        })
+        RowLookup::new(self, Unread::default()).get_cached(view, key)
     }
 
     /// The newest version the view sees; `None` also for a tombstone.
     pub async fn get(&self, view: &View, key: &[u8]) -> Result<Option<ValueRef>> {
-        let engine = self.engine();
-        let (snapshot, mut held) = (engine.current(), Held::default());
-        loop {
-            match engine.find_visible(&snapshot, &held, view, key)? {
-                Lookup::Found(version) => return Ok(version.value),
-                Lookup::Absent => return Ok(None),
-                Lookup::Need(need) => match held.load(need).await {
-                    Err(error) if engine.store.skips(&error) => return Ok(None),
-                    loaded => loaded?,
-                },
-            }
-        }
+        RowLookup::new(self, Unread::default()).get(view, key).await
+    }
+
+    /// The columns that may have long keys here.
+    #[inline]
+    pub fn long_columns(&self) -> &LongColumns {
+        &self.engine().long
     }
 
     /// Reads the missing blocks of a few dozen keys into the cache, all at the same time.
@@ -342,15 +334,7 @@ impl Lsm {
 
     /// The same with the version's value.
     pub fn newest_value_cached(&self, key: &[u8]) -> Result<(Newest, Option<ValueRef>)> {
-        let engine = self.engine();
-        let snapshot = engine.snapshot.borrow();
-        Ok(match engine.find_newest(&snapshot, &Held::in_cache(&engine.store), key)? {
-            Lookup::Found(version) => {
-                (Newest::Version { at: version.at, live: version.value.is_some() }, version.value)
-            }
-            Lookup::Absent => (Newest::Absent, None),
-            Lookup::Need(_) => (Newest::Unknown, None),
-        })
+        RowLookup::new(self, Unread::default()).newest_cached(key)
     }
 
     /// The newest version that was not aborted: the time it was written at, and whether it is no tombstone.
@@ -368,7 +352,7 @@ impl Lsm {
         }
     }
 
-    /// Walks a range of user keys.
+    /// Walks a range of user keys. Split rows need a [`Joiner`].
     pub fn cursor(&self, view: View, range: Range, direction: Direction) -> Cursor {
         let engine = self.engine();
         let reading = Reading { read_ahead_bytes: engine.options.read_ahead_bytes, keep: true, eager: false };

@@ -113,8 +113,18 @@ pub struct Retention {
     /// The oldest snapshot anybody may read at: of the versions up to it only the newest of a key is needed. Set it after
     /// the provisional versions of an earlier run are registered: compaction begins when it is no longer `MIN`.
     pub horizon: Cell<Timestamp>,
+    /// The storages whose readers are all later.
+    pub later: super::later::LaterHorizons,
     /// Versions of undecided, or lately decided, transactions.
     pub provisional: RefCell<Provisional>,
+}
+
+impl Retention {
+    /// The oldest snapshot for which the tree certainly has the versions and tombstones of a user key.
+    #[inline]
+    pub fn horizon_of(&self, key: &[u8]) -> Timestamp {
+        self.horizon.get().max(self.later.applied(key))
+    }
 }
 
 /// The most provisional versions that [`View::sees_all`] looks at.

@@ -8,9 +8,12 @@
 //! 4. Of the others only the newest stays: every snapshot from the horizon on sees that one or a newer one.
 //! 5. If that one is a tombstone, and no deeper level may hold the key, it goes as well: not finding says the same.
 //! 6. What is older than a deleted range that every snapshot sees goes.
+//! 7. In rules 3 to 5, a storage's later horizon takes the place of the tree's. But one tombstone of the tree's newest commit
+//!    stays until the tree's horizon has passed it: after a restart nothing else would show that the tree has that commit.
 
-use crate::base::time::Timestamp;
+use crate::base::{ids::StorageId, key::split, time::Timestamp};
 use crate::storage::lsm::deleted::Deleted;
+use crate::storage::lsm::later::ByStorage;
 use crate::storage::lsm::retention::{Gone, Provisional, Resolution};
 use std::rc::Rc;
 
@@ -28,6 +31,12 @@ pub enum Verdict {
 /// change the order of what was already written.
 pub struct Keeper {
     horizon: Timestamp,
+    later: ByStorage,
+    /// The storage of the key, and its horizon.
+    storage: Option<StorageId>,
+    storage_horizon: Timestamp,
+    /// Rule 7 keeps the next tombstone from this time on.
+    newest: Timestamp,
     provisional: Provisional,
     gone: Rc<Gone>,
     deleted: Deleted,
@@ -47,6 +56,10 @@ impl Keeper {
     pub fn new(horizon: Timestamp, provisional: Provisional, gone: Rc<Gone>) -> Keeper {
         Keeper {
             horizon,
+            later: ByStorage::default(),
+            storage: None,
+            storage_horizon: horizon,
+            newest: Timestamp::MAX,
             provisional,
             gone,
             deleted: Deleted::default(),
@@ -62,6 +75,11 @@ impl Keeper {
     /// Leaves out what these ranges delete for every snapshot.
     pub fn without(self, deleted: Deleted) -> Keeper {
         Keeper { deleted, ..self }
+    }
+
+    /// Uses these later horizons. `newest` is the time of the tree's newest commit, or earlier.
+    pub fn with_later(self, later: ByStorage, newest: Timestamp) -> Keeper {
+        Keeper { later, newest, ..self }
     }
 
     /// Decides on the next version. `may_be_deeper` tells whether an older version may lie where this merge does not look.
@@ -97,10 +115,14 @@ impl Keeper {
             return Verdict::Drop;
         }
         self.last = Some(counts);
-        if counts > self.horizon {
+        if counts > self.storage_horizon {
             return Verdict::Keep(counts);
         }
         self.settled = true;
+        if !live && counts > self.horizon && counts >= self.newest {
+            self.newest = Timestamp(counts.0.saturating_add(1));
+            return Verdict::Keep(counts);
+        }
         if !live && !may_be_deeper(key) { Verdict::Drop } else { Verdict::Keep(counts) }
     }
 
@@ -116,6 +138,12 @@ impl Keeper {
         self.started = true;
         self.key.clear();
         self.key.extend_from_slice(key);
+        if !self.later.is_empty() {
+            let storage = split(key).map(|(storage, ..)| storage);
+            if storage != self.storage {
+                (self.storage, self.storage_horizon) = (storage, self.horizon.max(self.later.of_key(key)));
+            }
+        }
         self.key_is_gone = self.gone.has(key);
         let deleted = (!self.deleted.is_empty()).then(|| self.deleted.last_over(key, self.horizon));
         self.key_is_deleted = deleted.flatten();

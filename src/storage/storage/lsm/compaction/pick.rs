@@ -69,6 +69,7 @@ pub struct Choice {
 #[derive(Clone, Debug, Default)]
 pub struct Situation {
     pub horizon: Timestamp,
+    pub later: crate::storage::lsm::later::ByStorage,
     pub gone: Rc<Gone>,
     /// Tables with provisional versions that are decided, so that writing the table anew settles them.
     pub settled: BTreeSet<u64>,
@@ -366,11 +367,19 @@ fn gains_by_rewriting(state: &State, level: usize, table: &TableMeta, situation:
 
 /// Whether everybody who reads a table sees the newest version of each of its keys, so that older ones can go.
 fn is_past(table: &TableMeta, situation: &Situation) -> bool {
-    table.provisionals().is_empty() && newest(table) <= situation.horizon
+    let properties = &table.properties;
+    // A single tombstone may outlast a rewrite (rule 7 of `keep.rs`), which would then be repeated without end.
+    let is_past_later = || {
+        !situation.later.is_empty()
+            && properties.entries > 1
+            && properties.homeless == 0
+            && properties.storages.iter().all(|storage| newest(table) <= situation.later.of(*storage))
+    };
+    table.provisionals().is_empty() && (newest(table) <= situation.horizon || is_past_later())
 }
 
 /// The latest time that anything in a table counts as written at, if all of it is decided.
-fn newest(table: &TableMeta) -> Timestamp {
+pub(super) fn newest(table: &TableMeta) -> Timestamp {
     table.properties.newest.max(table.stamp.unwrap_or_default())
 }
 

@@ -119,6 +119,7 @@ fn may_gain_by_waiting(engine: &Engine) -> bool {
     }
     let at_last = Situation {
         horizon: Timestamp::MAX,
+        later: Default::default(),
         gone: engine.gone(),
         settled: BTreeSet::new(),
         at_rest: true,
@@ -168,6 +169,7 @@ fn choose(engine: &Engine) -> Option<Choice> {
         let of_use = tables(state).filter(|(_, table)| settled.has_any(table)).map(|(_, table)| table.number);
         let situation = Situation {
             horizon: engine.options.retention.horizon.get(),
+            later: engine.options.retention.later.now(),
             gone: engine.gone(),
             settled: of_use.collect(),
             at_rest: engine.at_rest.get(),
@@ -237,7 +239,10 @@ async fn merge(
     let provisional = engine.provisional_for_tables(&removed);
     let horizon = options.retention.horizon.get();
     let deleted = Deleted::new(version.deleted.iter().filter(|range| range.at <= horizon).cloned());
-    let mut keeper = Keeper::new(horizon, provisional, engine.gone()).without(deleted.clone());
+    let decided = version.tables().map(|table| &table.meta).filter(|table| table.provisionals().is_empty());
+    let newest = decided.map(super::pick::newest).max().unwrap_or(Timestamp::MIN);
+    let keeper = Keeper::new(horizon, provisional, engine.gone()).without(deleted.clone());
+    let mut keeper = keeper.with_later(options.retention.later.for_removal(), newest);
     let next_number = || engine.next_number();
     let cuts = Cuts { table_bytes: options.table_bytes, is_weighted: true, prefix_bytes: options.table_bytes / 4 };
     let entries: u64 = inputs.iter().map(|(_, table)| table.meta.properties.entries).sum();
