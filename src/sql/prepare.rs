@@ -16,6 +16,7 @@ use super::{
         estimate::Estimate,
         expressions::{data_type, needs_coordinator},
         logical::Logical,
+        recheck::Recheck,
         statistics::Statistics,
         write::WritePlan,
     },
@@ -176,8 +177,10 @@ impl Whole<'_> {
             Default::default()
         };
         let BoundWrite { input, change, fields: _, with: _ } = write;
+        let only_change = change.as_ref().filter(|_| steps.is_empty());
+        let recheck = only_change.and_then(|change| Recheck::of_change(&input, change, &self.subplans));
         let (input, estimate) = optimize::query(input, known);
-        (Body::Write(Box::new(WritePlan { input, change, needs, prelude: steps.into() })), estimate)
+        (Body::Write(Box::new(WritePlan { input, change, needs, prelude: steps.into(), recheck })), estimate)
     }
 
     fn body(&mut self, bound: Bound, known: &dyn Statistics) -> Result<(Body, Estimate)> {
@@ -208,17 +211,19 @@ impl Whole<'_> {
                 Body::Insert(Insert { table, input, on_conflict, returning, policies })
             }
             Bound::Update { table, input, assignments, returning } => {
+                let recheck = Recheck::of(&input, &table, assignments.iter().map(|(at, _)| *at), &self.subplans);
                 let (input, estimate) = rows(input, known)?;
                 expected = estimate;
                 let returning = returning.map(|it| it.expressions);
                 let assignments = all_folded(assignments);
-                Body::Update(Update { table, input, assignments, returning })
+                Body::Update(Update { table, input, assignments, returning, recheck })
             }
             Bound::Delete { table, input, returning } => {
+                let recheck = Recheck::of(&input, &table, std::iter::empty(), &self.subplans);
                 let (input, estimate) = rows(input, known)?;
                 expected = estimate;
                 let returning = returning.map(|it| it.expressions);
-                Body::Delete(Delete { table, input, returning })
+                Body::Delete(Delete { table, input, returning, recheck })
             }
             Bound::ChangeFound { table, input, updated, returning, policies } => {
                 let (input, estimate) = optimize::query(input, known);

@@ -21,6 +21,7 @@ use crate::{
             expressions::{column, is_volatile},
         },
     },
+    txn::ReadView,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -49,8 +50,21 @@ pub async fn lock_first_rows(
 ) -> Result<()> {
     let (cancel, transaction) = (execution.connection.cancel.clone(), execution.transaction());
     cancel.race(transaction.release_statement(transaction.statement())).await?;
+    let view = execution.statement_view();
+    let keys = least_keys(execution, (input, scan), context, view).await?;
+    execution.connection.lock_before_change(table, &keys, mode).await
+}
+
+/// The keys of the rows that a change waits for in order.
+pub async fn least_keys(
+    execution: &mut Execution<'_>,
+    (input, scan): (&Gather, &Scan),
+    context: &Arc<Context>,
+    view: ReadView,
+) -> Result<Vec<Vec<u8>>> {
     let plan = first_keys(input, scan);
-    let mut query = execution.connection.preemptible().run(|| execution.query(&plan, context.clone())).await?;
+    let mut query =
+        execution.connection.preemptible().run(|| execution.query_at(&plan, context.clone(), view, None)).await?;
     let mut keys = BTreeMap::new();
     while let Some(batch) = execution.next_batch(&mut query).await? {
         for value in batch.columns.iter().flat_map(|column| column.values()) {
@@ -62,7 +76,7 @@ pub async fn lock_first_rows(
             }
         }
     }
-    execution.connection.lock_before_change(table, &Vec::from_iter(keys.into_values()), mode).await
+    Ok(keys.into_values().collect())
 }
 
 /// A query for the keys of each tablet's first rows.

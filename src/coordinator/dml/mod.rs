@@ -18,6 +18,8 @@ mod multi;
 mod one_row;
 mod parents;
 mod pipeline;
+mod recheck;
+mod skipped_rows;
 
 pub use by_prefix::changed_rows;
 pub use one_row::{changed_one, writes_to_hold};

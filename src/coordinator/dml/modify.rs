@@ -8,50 +8,73 @@
 use super::{
     lock_order::{lock_first_rows, spread_scan},
     pipeline::mode_of,
+    recheck,
+    skipped_rows::SkippedRows,
 };
 use crate::{
-    base::{boxed::boxed, ids::TabletId, join::try_join_all, lock_mode::RowLockMode},
+    base::{boxed::boxed, ids::TabletId, join::try_join_all, limits::LOCKS_BEFORE_CHANGE_MAX, lock_mode::RowLockMode},
     catalog::{Table, trigger::TriggerEvent},
     coordinator::execution::{
         Execution,
         query::{gather::targets_of, kept::Kept},
         write::{batch_for, hold_table, route_writes, send_writes},
     },
-    error::Result,
+    error::{Error, Result},
     fragment::FragmentStream,
     kv::is_conflict,
     rpc::{FragmentRequest, Modify, ModifyKind, Reread, Summary},
     sql::{
         expr::{Context, Expr},
-        plan::{Delete, Gather, Targets, Update},
+        plan::{
+            Delete, Gather, Targets, Update,
+            recheck::{RECHECKED_ROWS_MIN, Recheck},
+        },
         point::only_row,
         routing::Target,
     },
+    txn::stale_snapshot,
 };
 use std::{sync::Arc, time::Duration};
+
+/// The rows that a statement changes.
+#[derive(Clone, Copy)]
+pub struct Scanned<'p> {
+    pub table: &'p Arc<Table>,
+    pub input: &'p Gather,
+    pub recheck: Option<&'p Recheck>,
+}
+
+impl Scanned<'_> {
+    /// Whether fragments may skip changed rows, which the coordinator must then lock.
+    fn may_skip(self, execution: &mut Execution<'_>) -> bool {
+        self.recheck.is_some()
+            && recheck::is_wanted(execution, self.table)
+            && execution.connection.open_transaction().locks_before_change < LOCKS_BEFORE_CHANGE_MAX
+    }
+}
 
 /// Runs an UPDATE; gives the number of rows, and the new rows for RETURNING.
 pub async fn run_update(execution: &mut Execution<'_>, update: &Update, context: &Arc<Context>) -> Result<(u64, Kept)> {
     let kind = || ModifyKind::Update { assignments: update.assignments.clone() };
-    change_rows(execution, &update.table, &update.input, kind, update.returning.as_deref(), context).await
+    let target = Scanned { table: &update.table, input: &update.input, recheck: update.recheck.as_deref() };
+    change_rows(execution, target, kind, update.returning.as_deref(), context).await
 }
 
 /// Runs a DELETE; gives the number of rows, and the old rows for RETURNING.
 pub async fn run_delete(execution: &mut Execution<'_>, delete: &Delete, context: &Arc<Context>) -> Result<(u64, Kept)> {
-    change_rows(execution, &delete.table, &delete.input, || ModifyKind::Delete, delete.returning.as_deref(), context)
-        .await
+    let target = Scanned { table: &delete.table, input: &delete.input, recheck: delete.recheck.as_deref() };
+    change_rows(execution, target, || ModifyKind::Delete, delete.returning.as_deref(), context).await
 }
 
 async fn change_rows(
     execution: &mut Execution<'_>,
-    table: &Arc<Table>,
-    input: &Gather,
+    target @ Scanned { table, input, .. }: Scanned<'_>,
     kind: impl Fn() -> ModifyKind,
     returning: Option<&[Expr]>,
     context: &Arc<Context>,
 ) -> Result<(u64, Kept)> {
     if let Some(scan) = spread_scan(input) {
-        let without_waits = run_fragments(execution, table, input, (&kind, returning), Some(Duration::ZERO), context);
+        let without_waits = run_fragments(execution, target, (&kind, returning), Some(Duration::ZERO), context);
         let changed = boxed(without_waits).await;
         match changed {
             Err(error) if is_conflict(&error) => {}
@@ -69,7 +92,7 @@ async fn change_rows(
         boxed(lock_first_rows(execution, table, (input, scan), mode, context)).await?;
     }
     let patience = execution.connection.lock_timeout();
-    let changed = run_fragments(execution, table, input, (&kind, returning), patience, context).await?;
+    let changed = run_fragments(execution, target, (&kind, returning), patience, context).await?;
     hold_unless_run(execution, table, changed).await
 }
 
@@ -88,8 +111,7 @@ async fn hold_unless_run(
 /// `None` if the condition selects no tablet, as a key of NULL or an empty list does.
 async fn run_fragments(
     execution: &mut Execution<'_>,
-    table: &Arc<Table>,
-    input: &Gather,
+    target @ Scanned { table, input, .. }: Scanned<'_>,
     (kind, returning): (impl Fn() -> ModifyKind, Option<&[Expr]>),
     patience: Option<Duration>,
     context: &Arc<Context>,
@@ -101,7 +123,7 @@ async fn run_fragments(
 
     let core = execution.connection.core.clone();
     let (time_left, watched) = (execution.connection.time_left(), execution.state.watch.is_some());
-    let transaction = execution.transaction();
+    let (may_skip, transaction) = (target.may_skip(execution), execution.transaction());
     let (id, statement, may_move) = (transaction.id(), transaction.statement(), transaction.has_read_nothing());
     let tables = transaction.reading_tables(transaction.table_use(table).into_iter().collect());
     let request = |positions| FragmentRequest {
@@ -117,6 +139,7 @@ async fn run_fragments(
             tables: tables.clone(),
             patience,
             may_move,
+            may_skip,
             returning: returning.map(<[Expr]>::to_vec),
         }),
         watched,
@@ -143,15 +166,22 @@ async fn run_fragments(
     let possible = writes_to_other_tablets(table, &kind()).then(|| {
         execution.transaction().add_possible_contacts(core.shard.kv().tablets_for_change(Some(table.id), &catalog))
     });
-    let streams = execution
-        .connection
-        .cancel
-        .race(try_join_all(starting))
-        .await
-        .map_err(|error| execution.connection.named(error))?;
-    let changed = end_rows(execution, streams, table, input, patience, context).await?;
+    let streams = execution.connection.cancel.race(try_join_all(starting)).await;
+    let (streams, mut keys) = (streams.map_err(|error| execution.connection.named(error))?, Vec::new());
+    let ended = end_rows(execution, streams, target, patience, context, &mut keys).await;
+    let (mut rows, mut returned) = ended.map_err(|error| unless_skipped(error, &keys))?;
     possible.iter().for_each(|possible| execution.transaction().remove_unreached(possible));
-    Ok(Some(changed))
+    if !keys.is_empty() {
+        let is_unordered = patience == Some(Duration::ZERO);
+        let skipped = SkippedRows { target, kind: kind(), returning, context, view, keys, is_unordered };
+        rows += boxed(skipped.change(execution, &mut returned)).await?;
+    }
+    Ok(Some((rows, returned)))
+}
+
+/// A duplicate key is only a conflict if a skipped row might have given that key up.
+fn unless_skipped(error: Error, skipped: &[Vec<u8>]) -> Error {
+    if error.state().is_duplicate_key() && !skipped.is_empty() { stale_snapshot() } else { error }
 }
 
 /// Whether a fragment may itself send rows with a new key, or entries of global indexes, to other tablets.
@@ -166,10 +196,10 @@ fn writes_to_other_tablets(table: &Table, kind: &ModifyKind) -> bool {
 async fn end_rows(
     execution: &mut Execution<'_>,
     mut streams: Vec<(TabletId, FragmentStream)>,
-    table: &Arc<Table>,
-    input: &Gather,
+    Scanned { table, input, .. }: Scanned<'_>,
     patience: Option<Duration>,
     context: &Arc<Context>,
+    skipped: &mut Vec<Vec<u8>>,
 ) -> Result<(u64, Kept)> {
     // The others are at work by now; this core's own rows are changed only while they are awaited.
     streams.sort_by_key(|(_, stream)| !stream.is_local());
@@ -192,7 +222,11 @@ async fn end_rows(
         if let Some(watch) = &mut execution.state.watch {
             watch.add_fragment(summary.measured);
         }
+        skipped.extend(summary.skipped);
         route_writes(execution, &mut pending, summary.remote).await?;
+    }
+    if !skipped.is_empty() && rows as usize + skipped.len() < RECHECKED_ROWS_MIN {
+        return Err(stale_snapshot());
     }
     send_writes(execution, &mut pending, None).await?;
     Ok((rows, returned))

@@ -1,6 +1,6 @@
 //! The plans of point reads, and of the changes that need no write pipeline.
 
-use super::{Gather, Node, write::PolicyChecks};
+use super::{Gather, Node, recheck::Recheck, write::PolicyChecks};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -83,6 +83,7 @@ pub struct Update {
     pub assignments: Vec<(usize, Expr)>,
     /// RETURNING, over the columns that are not dropped, with their new values.
     pub returning: Option<Vec<Expr>>,
+    pub recheck: Option<Arc<Recheck>>,
 }
 
 /// As [`Update`].
@@ -92,6 +93,7 @@ pub struct Delete {
     pub input: Gather,
     /// RETURNING, over the columns that are not dropped, with their last values.
     pub returning: Option<Vec<Expr>>,
+    pub recheck: Option<Arc<Recheck>>,
 }
 
 /// UPDATE or DELETE of a multi-leader table, whose rows a query finds. Its hidden columns count among the table's here and in

@@ -8,6 +8,7 @@ pub mod exchange;
 pub mod expressions;
 pub mod first_rows;
 pub mod logical;
+pub mod recheck;
 pub mod search;
 pub mod statistics;
 pub mod window;

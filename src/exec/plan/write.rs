@@ -1,7 +1,7 @@
 //! Plans for the write pipeline: statements whose rows the coordinator changes, and what a table requires of its rows.
 
 use super::expressions::RoutineCalls;
-use super::{Node, OnConflict, Subplan};
+use super::{Node, OnConflict, Subplan, recheck::Recheck};
 use crate::{
     base::{ids::IndexId, types::DataType},
     catalog::{
@@ -22,6 +22,8 @@ pub struct WritePlan {
     pub needs: Needs,
     /// The data-modifying WITH queries, and the subplans that must run after those or after BEFORE STATEMENT triggers. By number.
     pub prelude: Arc<[PreludeStep]>,
+    /// Only without a prelude.
+    pub recheck: Option<Arc<Recheck>>,
 }
 
 /// The steps of the prelude that one part of a statement reads, by their places in it, in the order in which they run.

@@ -27,6 +27,7 @@ pub mod records;
 mod reread;
 mod row;
 pub mod row_change;
+pub mod row_writes;
 mod runner;
 pub mod saved_hops;
 mod scans;

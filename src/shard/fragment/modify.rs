@@ -4,35 +4,29 @@
 //! cores (entries of global indexes, rows that get another primary key) are returned with the summary, or sent there from
 //! here when they are many. The scan does not see any of them: they belong to the statement that reads.
 
-use super::{keyspaces::TableKeyspaces, owner::TabletContext};
+use super::{keyspaces::TableKeyspaces, owner::TabletContext, row_writes::RowWrites};
 use crate::{
     base::{
-        batch::{Batch, Column},
-        features::Feature,
-        fiber,
-        ids::TabletId,
-        join::join_all,
-        lock_mode::LockMode,
-        time::Timestamp,
-        value::Value,
-        write::Write,
+        batch::Batch, boxed::boxed, ids::TabletId, join::join_all, limits::LOCKED_BYTES_MAX, lock_mode::LockMode,
+        time::Timestamp, write::Write,
     },
     error::{Error, Result},
     rpc::{Modify, ModifyKind, Summary, calls},
     sql::{
         expr::{self, Context},
         modify::{Layout, unique_positions},
-        plan::Scan,
+        plan::{Scan, recheck::RECHECKED_ROWS_MIN},
     },
-    txn::{ReadView, WriteLock, Writer},
+    txn::{ReadView, WriteLock, Writer, skipping::write_unchanged, stale_snapshot},
 };
 use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::Poll};
 
 /// Bytes of writes for other cores that are kept for the summary; beyond it they are sent.
 const REMOTE_BYTES_MAX: usize = 1 << 20;
 
-/// Work of turning a row into writes, in the units of [`fiber::charge`].
-const ROW_UNITS: usize = 500;
+/// The coordinator locks the skipped rows, so their number is bounded by the memory of locks. With more the statement runs again.
+const SKIPPED_BYTES_MAX: usize = LOCKED_BYTES_MAX / 4;
+const SKIPPED_KEY_BYTES: usize = 96;
 
 /// A batch whose rows are being changed.
 #[derive(Default)]
@@ -56,6 +50,7 @@ pub struct Modifier {
     pending: Pending,
     summary: Summary,
     remote_bytes: usize,
+    skipped_bytes: usize,
     /// The key that was locked before its row was read.
     locked: Option<Vec<u8>>,
     /// The summary was taken: the coordinator knows of everything.
@@ -66,7 +61,7 @@ impl Modifier {
     /// Nothing is changed yet.
     pub fn new(
         tablet: TabletContext,
-        modify: Modify,
+        mut modify: Modify,
         writer: Writer,
         scan: &Scan,
         context: Arc<Context>,
@@ -77,6 +72,8 @@ impl Modifier {
         }
         let keyspaces = TableKeyspaces::new(&tablet, &modify.table, &context)?;
         let (positions, summary) = (scan.columns.clone(), Summary::default());
+        // The rows of a global index lie elsewhere.
+        modify.may_skip = modify.may_skip && !scan.table.index(scan.index).is_some_and(|index| index.is_global());
         let writer = writer.using(&modify.tables);
         Ok(Modifier {
             tablet,
@@ -89,6 +86,7 @@ impl Modifier {
             pending: Pending::default(),
             summary,
             remote_bytes: 0,
+            skipped_bytes: 0,
             locked: None,
             told: false,
         })
@@ -119,8 +117,9 @@ impl Modifier {
         let mode = match &self.modify.kind {
             ModifyKind::Update { assignments } if assignments.iter().any(|(position, _)| is_key(*position)) => {
                 // An error counts only if the locked version gives it too.
-                let writes = self.evaluate(|| self.writes(row)).await.map(|(writes, _)| writes);
-                lock.mode_for(&writes.unwrap_or_default())
+                let mut writes = Vec::new();
+                let made = self.evaluate(|| self.writes(row, |of_row| writes.extend(of_row))).await;
+                lock.mode_for(if made.is_ok() { &writes } else { &[] })
             }
             kind => LockMode::of_write(matches!(kind, ModifyKind::Delete)),
         };
@@ -170,12 +169,15 @@ impl Modifier {
         while self.pending.done < self.pending.batch.rows {
             let Pending { batch, done, portion_rows } = &self.pending;
             let rows = (*portion_rows).min(batch.rows - done);
+            let may_skip = self.modify.may_skip;
+            let (mut writes, mut by_row) = (Vec::with_capacity(if may_skip { 0 } else { rows }), Vec::new());
+            let each = |of_row: Vec<Write>| if may_skip { by_row.push(of_row) } else { writes.extend(of_row) };
             let made = self.evaluate(|| match rows == batch.rows {
-                true => self.writes(batch),
-                false => self.writes(&batch.slice(*done, rows)),
+                true => self.writes(batch, each),
+                false => self.writes(&batch.slice(*done, rows), each),
             });
             let made = made.await;
-            let (writes, returned) = match made {
+            let mut returned = match made {
                 Err(error) if rows > 1 && expr::is_too_much(&error) => {
                     self.pending.portion_rows = rows / 2;
                     continue;
@@ -186,8 +188,16 @@ impl Modifier {
             if self.pending.done == self.pending.batch.rows {
                 self.pending = Pending::default();
             }
-            self.write(writes).await?;
-            self.summary.rows += rows as u64;
+            if may_skip {
+                let is_written = boxed(self.write_unchanged(by_row)).await?;
+                self.summary.rows += is_written.iter().filter(|it| **it).count() as u64;
+                if is_written.contains(&false) {
+                    returned = returned.map(|all| all.filter(&is_written)).filter(|rest| rest.rows > 0);
+                }
+            } else {
+                self.write(writes).await?;
+                self.summary.rows += rows as u64;
+            }
             if returned.is_some() {
                 return Ok(returned);
             }
@@ -198,8 +208,7 @@ impl Modifier {
     async fn write(&mut self, writes: Vec<Write>) -> Result<()> {
         let mut local = Vec::with_capacity(writes.len());
         for write in writes {
-            let owner = self.keyspaces.tablet_of_key(&self.modify.table, &write.key);
-            if owner == Some(self.tablet.id) {
+            if self.is_local(&write) {
                 local.push(write);
             } else {
                 self.remote_bytes += write.key.len() + write.value().map_or(0, <[u8]>::len) + size_of::<Write>();
@@ -215,55 +224,46 @@ impl Modifier {
         Ok(())
     }
 
-    /// The writes for a batch of rows, and what RETURNING makes of their new values (of the old ones of deleted rows).
-    fn writes(&self, batch: &Batch) -> Result<(Vec<Write>, Option<Batch>)> {
-        let table = self.modify.table.clone();
-        let layout = Layout::new(&table, &self.keyspaces.rows);
-        let assigned: Vec<(usize, Column)> = match &self.modify.kind {
-            ModifyKind::Delete => Vec::new(),
-            ModifyKind::Update { assignments } => {
-                let values = assignments.iter().map(|(_, value)| value);
-                let columns = expr::project_at_once(values, batch, &self.context)?.columns;
-                assignments.iter().map(|(position, _)| *position).zip(columns).collect()
-            }
-        };
-        let shown = self.modify.returning.iter().flat_map(|_| table.live_columns());
-        let mut changed = Batch::new(shown.map(|(_, column)| column.data_type));
-        let Some((keys, columns)) = batch.columns.split_last() else {
-            return Err(Error::internal("a change of rows without columns"));
-        };
-        let mut writes = Vec::with_capacity(batch.rows);
-        let locks_key_changes = || self.tablet.fragments.router().is_enabled(Feature::IntegrityChecks);
-        for row in 0..batch.rows {
-            fiber::charge(ROW_UNITS);
-            let Value::Bytea(key) = keys.value(row) else {
-                return Err(Error::internal("a change of rows without their keys"));
-            };
-            let mut old = vec![Value::Null; table.columns.len()];
-            for (position, column) in self.positions.iter().zip(columns) {
-                old[*position] = column.value(row);
-            }
-            let after = match &self.modify.kind {
-                ModifyKind::Delete => {
-                    writes.extend(layout.delete(&key, &old)?);
-                    old
-                }
-                ModifyKind::Update { .. } => {
-                    let mut new = old.clone();
-                    for (position, column) in &assigned {
-                        new[*position] = column.value(row);
-                    }
-                    writes.extend(layout.key_change_lock(&key, &old, &new).filter(|_| locks_key_changes()));
-                    writes.extend(layout.update(&key, &old, &new)?);
-                    new
-                }
-            };
-            if self.modify.returning.is_some() {
-                changed.push_row(table.live_columns().map(|(position, _)| after[position].clone()));
-            }
+    /// Writes the rows that no other transaction has changed, and tells for each whether it is one of them.
+    async fn write_unchanged(&mut self, mut rows: Vec<Vec<Write>>) -> Result<Vec<bool>> {
+        let (mut is_written, mut remote) = (vec![true; rows.len()], Vec::new());
+        for (place, writes) in rows.iter_mut().enumerate() {
+            remote.extend(writes.extract_if(1.., |write| !self.is_local(write)).map(|write| (place, write)));
         }
-        let project = |expressions| expr::project_at_once(expressions, &changed, &self.context);
-        Ok((writes, self.modify.returning.as_ref().map(project).transpose()?))
+        let skip = |place: usize, key: Vec<u8>| {
+            is_written[place] = false;
+            self.skipped_bytes += key.len() + SKIPPED_KEY_BYTES;
+            self.summary.skipped.push(key);
+        };
+        let written =
+            write_unchanged(&self.tablet.transactions, (&self.writer, &self.modify.tables.uses), rows, skip).await;
+        written.map_err(|failure| self.tablet.error(failure))?;
+        if self.skipped_bytes > SKIPPED_BYTES_MAX {
+            return Err(stale_snapshot());
+        }
+        self.summary.wrote |= is_written.contains(&true);
+        self.write(remote.into_iter().filter(|(place, _)| is_written[*place]).map(|(_, write)| write).collect())
+            .await?;
+        Ok(is_written)
+    }
+
+    fn is_local(&self, write: &Write) -> bool {
+        self.keyspaces.tablet_of_key(&self.modify.table, &write.key) == Some(self.tablet.id)
+    }
+
+    /// Replaces an error that the change of a skipped row might have prevented, so that the statement runs again.
+    pub fn explain(&self, error: Error) -> Error {
+        let is_doubtful = error.state().is_duplicate_key()
+            || self.summary.rows < RECHECKED_ROWS_MIN as u64 && error.state().as_str().starts_with('2');
+        if is_doubtful && !self.summary.skipped.is_empty() { stale_snapshot() } else { error }
+    }
+
+    /// See [`RowWrites::make`].
+    fn writes(&self, batch: &Batch, each: impl FnMut(Vec<Write>)) -> Result<Option<Batch>> {
+        let Modify { table, kind, returning, .. } = &self.modify;
+        let (layout, router) = (Layout::new(table, &self.keyspaces.rows), self.tablet.fragments.router());
+        let (returning, positions, context) = (returning.as_deref(), &self.positions, &self.context);
+        RowWrites { table, layout, kind, returning, positions, context, router }.make(batch, each)
     }
 
     /// Sends the writes for other cores there.

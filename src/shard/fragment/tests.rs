@@ -206,6 +206,7 @@ fn changes_write_rows_and_index_entries_and_do_not_see_themselves() {
                 tables: vec![TableUse::new(TableId(20_000), 1)].into(),
                 patience: None,
                 may_move: false,
+                may_skip: false,
                 returning: Some(vec![Expr::Column { position: 0, data_type: DataType::of(TypeKind::Int8) }]),
             }),
         };

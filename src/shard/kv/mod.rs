@@ -31,7 +31,7 @@ pub use transaction::{
     AfterLock, CatalogAccess, CatalogChange, CatalogLocks, Fencing, FullScans, InFlight, InnerReads, Level, Loader,
     Mark, ReadSet, Recorder, Scan, Transaction, UndoTask, WatchedReads, WriteBatch, concurrent_change, is_conflict,
 };
-pub use transaction::{DeferredRow, await_table_writers, outcome_unknown, retired_storage};
+pub use transaction::{DeferredRow, LockPass, RecheckLocks, await_table_writers, outcome_unknown, retired_storage};
 
 use self::{
     liveness::Liveness,

@@ -61,6 +61,8 @@ pub struct Modify {
     pub may_move: bool,
     /// Expressions over the table's live columns (the new values; for DELETE the old ones), put out as batches.
     pub returning: Option<Vec<Expr>>,
+    /// The fragment may leave rows to the coordinator: see [`Summary::skipped`]. No primary key changes. Needs `row_rechecks`.
+    pub may_skip: bool,
 }
 
 /// UPDATE or DELETE.
@@ -92,6 +94,8 @@ pub struct Summary {
     pub measured: Measurements,
     /// Settings that its expressions changed, if it was not run with the statement's own context but with a copy.
     pub setting_changes: Vec<SettingChange>,
+    /// The keys of the rows that it left alone, because they have changed since the snapshot or it was not to wait for their locks.
+    pub skipped: Vec<Vec<u8>>,
 }
 
 /// Something that a transaction has read.

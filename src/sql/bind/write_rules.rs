@@ -21,7 +21,8 @@ use crate::{
         plan::{
             JoinKind, Node,
             expressions::{BOOL, any, column, columns_of, conjuncts, move_columns, walk},
-            logical::Logical,
+            logical::{Logical, with_plan_stack},
+            recheck::Recheck,
             write::{RowProgram, TableRules},
         },
     },
@@ -302,4 +303,9 @@ impl Binder<'_> {
             triggers,
         })
     }
+}
+
+/// The input of a change for newer versions of some of its rows.
+pub fn rechecked_rows(recheck: &Recheck, rows: Vec<Vec<Value>>, context: &BindContext<'_>) -> Node {
+    with_plan_stack(|| plan_query(recheck.with_rows(rows), context))
 }

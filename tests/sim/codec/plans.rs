@@ -74,6 +74,7 @@ pub(super) fn fragments(statement: &Statement) -> Vec<FragmentRequest> {
         tables: vec![TableUse::new(TableId(1), 2)].into(),
         patience: Some(Duration::from_millis(1500)),
         may_move: true,
+        may_skip: false,
         returning: returning.clone(),
     };
     let mut all = match &statement.body {

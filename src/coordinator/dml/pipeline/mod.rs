@@ -16,6 +16,8 @@
 //! Start at [`statement::run_write`].
 
 pub(super) mod changed;
+mod chunk_locks;
+mod chunks;
 mod conflict;
 pub mod deferred;
 mod event_queue;

@@ -6,6 +6,7 @@ use super::{
     changed::{key_map, load_keys},
     conflict::Upsert,
     lookup::row_key,
+    output::Origin,
     policies::Policies,
     program::{StatementScope, evaluate_in, input_of, is_true, push_returned, record},
     repeats::may_repeat_rows,
@@ -58,19 +59,34 @@ pub struct Part {
     /// How many rows of VALUES are computed.
     computed: usize,
     /// Rows of the input that were read ahead, and how many of the first batch are done.
-    ahead: VecDeque<Batch>,
+    pub ahead: VecDeque<Batch>,
     done: usize,
-    stages: Vec<Stage>,
+    pub stages: Vec<Stage>,
     upsert: Option<Upsert>,
-    reader: RowReader,
-    has_had_input: bool,
+    pub reader: RowReader,
+    pub has_had_input: bool,
     /// The rows that it has changed.
     pub count: u64,
 }
 
 impl Part {
-    /// Fires the BEFORE STATEMENT triggers, and sets up the input.
+    /// Opens it, and locks its first rows.
     pub async fn begin(execution: &mut Execution<'_>, run: &Run, plan: PartPlan<'_>) -> Result<Part> {
+        let mut part = Part::open(execution, run, plan).await?;
+        part.lock_ahead(execution, run, plan.change).await.map(|()| part)
+    }
+
+    /// See [`lock_first_rows`].
+    pub async fn lock_ahead(&mut self, execution: &mut Execution<'_>, run: &Run, change: &Change) -> Result<()> {
+        if let Some(input) = &mut self.query {
+            let ahead = std::mem::take(&mut self.ahead);
+            self.ahead = lock_first_rows(execution, run, (change, &self.stages[..]), input, ahead).await?;
+        }
+        Ok(())
+    }
+
+    /// Fires the BEFORE STATEMENT triggers, and sets up the input.
+    pub async fn open(execution: &mut Execution<'_>, run: &Run, plan: PartPlan<'_>) -> Result<Part> {
         let change = plan.change;
         let (mut stages, mut upsert) = {
             let pipeline = &mut *run.pipeline()?;
@@ -92,10 +108,9 @@ impl Part {
                 stage.policies = Some(Policies { checks: checks.clone(), scope: run.scope() });
             }
         }
-        let (mut query, mut ahead) = (None, VecDeque::new());
+        let (mut query, ahead) = (None, VecDeque::new());
         if !matches!(plan.input, Node::Values { .. }) {
-            let input = query.insert(run.open(execution, plan.input, plan.place.is_none()).await?);
-            ahead = lock_first_rows(execution, run, (change, &stages[..]), input).await?;
+            query = Some(run.open(execution, plan.input, plan.place.is_none()).await?);
         }
         let may_repeat = !matches!(change.source, ChangeSource::Insert)
             && !change.rules.is_view
@@ -116,14 +131,26 @@ impl Part {
         let Some(batch) = self.next_input(execution, (run, plan), singly).await? else {
             return self.end(execution, run, change).await.map(|()| false);
         };
+        self.change(execution, (run, plan), (&batch, None), returned).await.map(|()| true)
+    }
+
+    /// Changes some rows of the input. They have an origin of their own if they were rechecked.
+    pub async fn change(
+        &mut self,
+        execution: &mut Execution<'_>,
+        (run, plan): (&Run, PartPlan<'_>),
+        (batch, origin): (&Batch, Option<Origin>),
+        returned: &mut Returned<'_>,
+    ) -> Result<()> {
+        let change = plan.change;
         self.has_had_input |= batch.rows > 0;
         // DO UPDATE is evaluated while this part has the pipeline, so what it reads must be complete.
         run.provide(execution, &plan.needs.conflict).await?;
         if let Some(seen) = &mut self.reader.seen {
-            load_keys(execution, seen, || Ok(old_keys(change, &batch))).await?;
+            load_keys(execution, seen, || Ok(old_keys(change, batch))).await?;
         }
-        for (action, rows) in self.reader.rows(change, &batch)? {
-            let (stage, origin) = (&self.stages[action], run.origin_of(plan));
+        for (action, rows) in self.reader.rows(change, batch)? {
+            let (stage, origin) = (&self.stages[action], origin.unwrap_or_else(|| run.origin_of(plan)));
             let mut lent = run.pipeline()?;
             let pipeline = &mut *lent;
             let rows = match &mut self.upsert {
@@ -147,31 +174,9 @@ impl Part {
                 }
             }
             drop(lent);
-            run.provide(execution, &plan.needs.rows).await?;
-            let scope = &run.scope();
-            let live = &change.rules.live;
-            let shown = |row: &Row, place: usize| match live.get(place) {
-                Some(position) => row.values()[*position].clone(),
-                None if place == ACTION => Value::text(stage.event.name()),
-                None if place >= OLD_ROW => named_row_value(row, live, place),
-                // `xmax`, which is 0 for an inserted row.
-                None if change.conflict.is_some() => Value::Oid(u32::from(!row.old.is_empty())),
-                None => batch.columns[place].value(row.place),
-            };
-            if let Some((views, program)) = change.view_checks.as_ref().filter(|_| stage.event != TriggerEvent::Delete)
-            {
-                let results = boxed(evaluate_in(execution, program, input_of(program, &rows, shown), scope)).await?;
-                check_views(execution, change, views, &results, &rows)?;
-            }
-            if let Some(program) = &change.returning {
-                let input = input_of(program, &rows, shown);
-                match &mut *returned {
-                    Returned::With(rows) => boxed(push_with_rows(execution, program, input, scope, rows)).await?,
-                    Returned::Result(rows) => push_returned(execution, program, input, scope, rows).await?,
-                }
-            }
+            show(execution, (run, plan), stage, (batch, &rows), returned).await?;
         }
-        Ok(true)
+        Ok(())
     }
 
     async fn end(&self, execution: &mut Execution<'_>, run: &Run, change: &Change) -> Result<()> {
@@ -211,7 +216,7 @@ impl Part {
     }
 
     /// The next rows of the input. A routine that computes them finds the earlier rows written.
-    async fn read(
+    pub async fn read(
         &mut self,
         execution: &mut Execution<'_>,
         (run, plan): (&Run, PartPlan<'_>),
@@ -239,6 +244,40 @@ impl Part {
         self.computed += batch.as_ref().map_or(0, |batch| batch.rows);
         Ok(batch)
     }
+}
+
+/// Evaluates check options and RETURNING for the rows that a stage has made of a batch.
+pub async fn show(
+    execution: &mut Execution<'_>,
+    (run, plan): (&Run, PartPlan<'_>),
+    stage: &Stage,
+    (batch, rows): (&Batch, &[Row]),
+    returned: &mut Returned<'_>,
+) -> Result<()> {
+    let change = plan.change;
+    run.provide(execution, &plan.needs.rows).await?;
+    let scope = &run.scope();
+    let live = &change.rules.live;
+    let shown = |row: &Row, place: usize| match live.get(place) {
+        Some(position) => row.values()[*position].clone(),
+        None if place == ACTION => Value::text(stage.event.name()),
+        None if place >= OLD_ROW => named_row_value(row, live, place),
+        // `xmax`, which is 0 for an inserted row.
+        None if change.conflict.is_some() => Value::Oid(u32::from(!row.old.is_empty())),
+        None => batch.columns[place].value(row.place),
+    };
+    if let Some((views, program)) = change.view_checks.as_ref().filter(|_| stage.event != TriggerEvent::Delete) {
+        let results = boxed(evaluate_in(execution, program, input_of(program, rows, shown), scope)).await?;
+        check_views(execution, change, views, &results, rows)?;
+    }
+    if let Some(program) = &change.returning {
+        let input = input_of(program, rows, shown);
+        match returned {
+            Returned::With(rows) => boxed(push_with_rows(execution, program, input, scope, rows)).await?,
+            Returned::Result(rows) => push_returned(execution, program, input, scope, rows).await?,
+        }
+    }
+    Ok(())
 }
 
 /// Drops the rows that another part of the statement has changed, before any trigger fires for them. MERGE fails instead.
@@ -315,14 +354,14 @@ fn check_views(
 }
 
 /// Turns the input of a change into rows.
-struct RowReader {
+pub struct RowReader {
     /// The keys of the old rows so far, where the input may repeat them.
-    seen: Option<KeyMap>,
+    pub seen: Option<KeyMap>,
 }
 
 impl RowReader {
     /// The rows of a batch, in runs of the same action. A volatile routine in RETURNING gets each row before the next is written.
-    fn rows(&mut self, change: &Change, batch: &Batch) -> Result<Vec<(usize, Vec<Row>)>> {
+    pub fn rows(&mut self, change: &Change, batch: &Batch) -> Result<Vec<(usize, Vec<Row>)>> {
         let mut runs: Vec<(usize, Vec<Row>)> = Vec::new();
         for place in 0..batch.rows {
             let Some((action, row)) = self.row(change, batch, place)? else { continue };

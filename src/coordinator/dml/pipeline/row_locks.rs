@@ -31,7 +31,7 @@ use std::collections::{BTreeSet, VecDeque};
 const AHEAD_BYTES_MAX: usize = 4 << 20;
 
 /// A change with BEFORE triggers or routines locks its rows piece by piece, in whatever order the tablets send them, so two equal
-/// statements could deadlock. For such a change this reads the first rows of the input, locks them by primary key, and returns them.
+/// statements could deadlock. For such a change this reads the first rows of the input, locks them by primary key, and adds them to `ahead`.
 ///
 /// A volatile routine in the input must see the earlier rows written, so its rows are not read ahead. The binder sorts them instead.
 pub async fn lock_first_rows(
@@ -39,11 +39,12 @@ pub async fn lock_first_rows(
     run: &Run,
     (change, stages): (&Change, &[Stage]),
     input: &mut InsertInput<'_>,
+    mut ahead: VecDeque<Batch>,
 ) -> Result<VecDeque<Batch>> {
-    let (mut ahead, mut keys, mut bytes) = (VecDeque::new(), Vec::new(), 0);
     let calls_routines = change.input_calls != RoutineCalls::None || change.row_calls != RoutineCalls::None;
     let mode = stages.iter().filter_map(|stage| stage.triggers.lock_ahead(calls_routines)).min();
     let Some(mode) = mode.filter(|_| change.input_calls != RoutineCalls::Volatile) else { return Ok(ahead) };
+    let (mut keys, mut bytes) = (Vec::from_iter(ahead.iter().flat_map(|batch| old_keys(change, batch))), 0);
     while keys.len() < ORDERED_LOCKS_MAX
         && bytes < AHEAD_BYTES_MAX
         && let Some(batch) = input.next_rows(execution, false).await?

@@ -19,8 +19,9 @@ use crate::{
         row,
         sqlstate::SqlState,
         value::Value,
+        write::Write,
     },
-    catalog::{Table, index::Outdated, show_value, trigger::TriggerEvent},
+    catalog::{Catalog, Table, index::Outdated, show_value, trigger::TriggerEvent},
     coordinator::{
         dml::insert::{count_row, row_id_nearby},
         execution::{
@@ -223,6 +224,55 @@ impl Stage {
 
     /// Makes the writes of prepared rows, and queues their events.
     pub async fn store(&self, execution: &mut Execution<'_>, pipeline: &mut Pipeline, rows: &[Row]) -> Result<()> {
+        self.complete(execution, pipeline, rows, false).await
+    }
+
+    /// The writes of a prepared row.
+    pub fn writes_of(
+        &self,
+        execution: &mut Execution<'_>,
+        (catalog, layout): (&Arc<Catalog>, &Layout<'_>),
+        row: &Row,
+        is_alone: bool,
+    ) -> Result<Vec<Write>> {
+        let table = &*self.rules.table;
+        let writes = match self.event {
+            TriggerEvent::Insert if is_alone && row.line == 0 => {
+                layout.insert(&row.new, row_id_nearby(execution, table, layout, catalog)?)
+            }
+            TriggerEvent::Insert => layout.insert(&row.new, execution.connection.core.row_id(table)),
+            TriggerEvent::Update => layout.update(&row.key, &row.old, &row.new),
+            TriggerEvent::Delete | TriggerEvent::Truncate => layout.delete(&row.key, &row.old),
+        };
+        let mut writes = writes.map_err(|error| row.located(error))?;
+        if self.event == TriggerEvent::Update
+            && let Some(lock) = layout.key_change_lock(&row.key, &row.old, &row.new)
+            && execution.connection.core.shard.router().is_enabled(Feature::IntegrityChecks)
+        {
+            writes.insert(0, lock);
+        }
+        if self.event == TriggerEvent::Insert && row.line == 0 {
+            count_row(execution, catalog, table, &writes);
+        }
+        if !self.rules.outdated.is_empty() {
+            outdated::overwrite_entries(&self.rules, &mut writes);
+        }
+        Ok(writes)
+    }
+
+    /// Whether [`Stage::prepare`] has no effects, so that it can be repeated.
+    pub fn only_computes(&self) -> bool {
+        !self.triggers.has_before() && self.calls == RoutineCalls::None
+    }
+
+    /// [`Stage::store`], for a caller that may have sent the writes itself.
+    pub async fn complete(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        rows: &[Row],
+        are_written: bool,
+    ) -> Result<()> {
         if self.rules.is_view || rows.is_empty() {
             return Ok(());
         }
@@ -232,28 +282,10 @@ impl Stage {
             && table.primary_key.is_some()
             && is_followed(execution.connection, table.id);
         for (number, row) in rows.iter().enumerate() {
-            let writes = match self.event {
-                TriggerEvent::Insert if rows.len() == 1 && row.line == 0 => {
-                    layout.insert(&row.new, row_id_nearby(execution, table, &layout, &catalog)?)
-                }
-                TriggerEvent::Insert => layout.insert(&row.new, execution.connection.core.row_id(table)),
-                TriggerEvent::Update => layout.update(&row.key, &row.old, &row.new),
-                TriggerEvent::Delete | TriggerEvent::Truncate => layout.delete(&row.key, &row.old),
-            };
-            let mut writes = writes.map_err(|error| row.located(error))?;
-            if self.event == TriggerEvent::Update
-                && let Some(lock) = layout.key_change_lock(&row.key, &row.old, &row.new)
-                && execution.connection.core.shard.router().is_enabled(Feature::IntegrityChecks)
-            {
-                writes.insert(0, lock);
+            if !are_written {
+                let writes = self.writes_of(execution, (&catalog, &layout), row, rows.len() == 1)?;
+                pipeline.output.push(execution, table, (writes, row.line), self.may_load).await?;
             }
-            if self.event == TriggerEvent::Insert && row.line == 0 {
-                count_row(execution, &catalog, table, &writes);
-            }
-            if !self.rules.outdated.is_empty() {
-                outdated::overwrite_entries(&self.rules, &mut writes);
-            }
-            pipeline.output.push(execution, table, (writes, row.line), self.may_load).await?;
             if notes_moves {
                 note_move(execution, &layout, row)?;
             }
@@ -277,7 +309,7 @@ impl Stage {
 
 /// Whether rows that have failed together might fail otherwise one by one: an earlier row may break a constraint that is checked
 /// later, and its lock may show that another transaction has changed it.
-fn depends_on_turns(error: &Error) -> bool {
+pub(super) fn depends_on_turns(error: &Error) -> bool {
     may_come_from_old_values(error) || error.state() == SqlState::INSUFFICIENT_PRIVILEGE
 }
 

@@ -2,12 +2,14 @@
 //! events of all.
 
 use super::{
+    chunks::change_in_chunks,
     finish,
     part::{Part, PartPlan, Returned},
     run::Run,
 };
 use crate::{
     base::boxed::boxed,
+    coordinator::dml::recheck::is_wanted,
     coordinator::execution::{
         Execution,
         query::{kept::Kept, with_rows::WithQueries},
@@ -39,8 +41,13 @@ async fn run_parts(execution: &mut Execution<'_>, run: &Run, plan: &WritePlan) -
     let returns_rows = plan.change.as_ref().is_none_or(|change| change.returning.is_some());
     let (mut count, mut kept) = (0, Kept::for_change(execution.connection, returns_rows));
     if let Some(change) = &plan.change {
+        let recheck = plan.recheck.as_deref().filter(|_| is_wanted(execution, &change.rules.table));
         let plan = PartPlan { place: None, change, input: &plan.input, needs: &plan.needs };
-        let mut part = Part::begin(execution, run, plan).await?;
+        let mut part = Part::open(execution, run, plan).await?;
+        match recheck {
+            Some(recheck) => boxed(change_in_chunks(execution, (run, plan, recheck), &mut part, &mut kept)).await?,
+            None => part.lock_ahead(execution, run, change).await?,
+        }
         while part.step(execution, (run, plan), false, &mut Returned::Result(&mut kept)).await? {}
         count = part.count;
     } else {

@@ -52,7 +52,7 @@ named! {
 // The context stands last: see `context.rs`.
 record!(FragmentRequest { plan, view, positions, modify, watched, in_background, time_left, context });
 
-record!(Modify { table, kind, transaction, statement, tables, patience, may_move, returning });
+record!(Modify { table, kind, transaction, statement, tables, patience, may_move, returning; may_skip });
 
 choice!(ModifyKind, "kind of change":
     1 Update { assignments },
@@ -60,7 +60,7 @@ choice!(ModifyKind, "kind of change":
 );
 
 record!(Page { writes, next, at });
-record!(Summary { rows, wrote, remote, writers, locked, moved, measured, setting_changes });
+record!(Summary { rows, wrote, remote, writers, locked, moved, measured, setting_changes; skipped });
 record!(Status {
     shard,
     catalog_version,

@@ -24,16 +24,27 @@ struct Summary {
     setting_changes: Vec<SettingChange>,
     /// Of the operators of `measured` and then of its sources; empty if none had a row.
     first_row_nanos: Vec<u64>,
+    skipped: Vec<Vec<u8>>,
 }
 
-message!(Summary { 1 rows, 2 wrote, 3 remote, 4 writers, 5 locked, 6 moved, 7 measured, 8 setting_changes, 9 first_row_nanos });
+message!(Summary { 1 rows, 2 wrote, 3 remote, 4 writers, 5 locked, 6 moved, 7 measured, 8 setting_changes, 9 first_row_nanos, 10 skipped });
 
 impl Summary {
     fn joined(self) -> rpc::Summary {
-        let Summary { rows, wrote, remote, writers, locked, moved, mut measured, setting_changes, first_row_nanos } =
-            self;
+        let Summary {
+            rows,
+            wrote,
+            remote,
+            writers,
+            locked,
+            moved,
+            mut measured,
+            setting_changes,
+            first_row_nanos,
+            skipped,
+        } = self;
         set_times(&mut measured, &mut first_row_nanos.iter());
-        rpc::Summary { rows, wrote, remote, writers, locked, moved, measured, setting_changes }
+        rpc::Summary { rows, wrote, remote, writers, locked, moved, measured, setting_changes, skipped }
     }
 }
 
@@ -50,7 +61,7 @@ fn set_times(measured: &mut Measurements, times: &mut std::slice::Iter<'_, u64>)
 impl Field for rpc::Summary {
     // Every change of rows sends one, so its writes are encoded without a copy.
     fn put(&self, number: u32, to: &mut Writer<'_>) {
-        let rpc::Summary { rows, wrote, remote, writers, locked, moved, measured, setting_changes } = self;
+        let rpc::Summary { rows, wrote, remote, writers, locked, moved, measured, setting_changes, skipped } = self;
         let mut times = Vec::new();
         list_times(measured, &mut times);
         if times.iter().all(|time| *time == 0) {
@@ -59,7 +70,7 @@ impl Field for rpc::Summary {
         let first_row_nanos = &times;
         members!(put to, number;
             1 => rows, 2 => wrote, 3 => remote, 4 => writers, 5 => locked, 6 => moved, 7 => measured,
-            8 => setting_changes, 9 => first_row_nanos
+            8 => setting_changes, 9 => first_row_nanos, 10 => skipped
         );
     }
 

@@ -125,7 +125,7 @@ message!(AdvisoryKey { 1 database, 2 class, 3 object, 4 sub });
 message!(FragmentRequest {
     1 plan, 2 view, 3 positions, 4 modify, 5 watched, 6 in_background, 7 time_left, 8 context,
 });
-message!(Modify { 1 table, 2 kind, 3 transaction, 4 statement, 5 tables, 6 patience, 7 may_move, 8 returning });
+message!(Modify { 1 table, 2 kind, 3 transaction, 4 statement, 5 tables, 6 patience, 7 may_move, 8 returning, 9 may_skip });
 message!(SettingChange { 1 name, 2 value, 3 local });
 oneof!(ModifyKind { 1 Update { 1 assignments }, 2 Delete });
 oneof!(Reread { 1 Key(key), 2 Scans { 1 plan, 2 context } });

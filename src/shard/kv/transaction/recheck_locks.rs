@@ -1,0 +1,95 @@
+//! The row locks of a change that rechecks newer versions instead of running again.
+//!
+//! They only keep a row from changing once more. Its write is still checked against the snapshot at which it was read.
+
+use super::{Transaction, all, lock::KEYS_PER_CALL, route};
+use crate::{
+    base::{ids::TabletId, lock_mode::LockMode, time::Timestamp},
+    error::Result,
+    rpc::calls,
+    txn::{Expected, KeyState, LockRequest, TableUse},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// Which rows a request locks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LockPass {
+    /// Those that are free, and unchanged since the snapshot.
+    Unchanged,
+    /// Those that are free.
+    Free,
+    /// All, which may take waiting.
+    All,
+}
+
+/// Locks on rows of one table under one statement number.
+pub struct RecheckLocks {
+    statement: u32,
+    table: Option<TableUse>,
+    mode: LockMode,
+    lock_timeout: Option<Duration>,
+    tablets: BTreeSet<TabletId>,
+}
+
+impl RecheckLocks {
+    /// The locks will belong to the running statement. For `table` see [`Transaction::table_use`].
+    pub fn new(
+        transaction: &Transaction,
+        table: Option<TableUse>,
+        mode: LockMode,
+        lock_timeout: Option<Duration>,
+    ) -> RecheckLocks {
+        RecheckLocks { statement: transaction.statement, table, mode, lock_timeout, tablets: BTreeSet::new() }
+    }
+
+    /// Locks user keys, and returns those that it has skipped.
+    pub async fn take(
+        &mut self,
+        transaction: &mut Transaction,
+        keys: &[Vec<u8>],
+        pass: LockPass,
+    ) -> Result<Vec<Vec<u8>>> {
+        let (catalog, mut by_tablet) = (transaction.catalog(), BTreeMap::<TabletId, Vec<&Vec<u8>>>::new());
+        for key in keys {
+            by_tablet.entry(route(&catalog, key)?).or_default().push(key);
+        }
+        self.tablets.extend(by_tablet.keys());
+        transaction.contacted.extend(by_tablet.keys());
+        let snapshot = if pass == LockPass::Unchanged { transaction.view().snapshot } else { Timestamp::MAX };
+        let request =
+            LockRequest { mode: self.mode, waits: pass == LockPass::All, skips_changed: true, is_covered: false };
+        let parts = by_tablet.iter().flat_map(|(tablet, all)| all.chunks(KEYS_PER_CALL).map(|some| (*tablet, some)));
+        let parts = Vec::from_iter(parts);
+        let calls = parts.iter().map(|(tablet, keys)| {
+            let call = calls::LockKeys {
+                transaction: transaction.id,
+                snapshot,
+                statement: self.statement,
+                keys: keys.iter().copied().cloned().collect(),
+                request,
+                tables: transaction.reading_tables(Vec::from_iter(self.table)),
+                lock_timeout: self.lock_timeout,
+                expected: Expected::Nothing,
+            };
+            transaction.kv.router().call(*tablet, call)
+        });
+        let (replies, mut skipped) = (all(calls.collect()).await?, Vec::new());
+        for ((tablet, keys), states) in parts.into_iter().zip(replies) {
+            transaction.participants.extend(states.contains(&KeyState::Locked).then_some(tablet));
+            skipped.extend(
+                keys.iter().zip(states).filter(|(_, it)| *it == KeyState::Skipped).map(|(key, _)| key.to_vec()),
+            );
+        }
+        Ok(skipped)
+    }
+
+    /// Undoes their statement. A row that a later statement has written stays locked by that write.
+    pub async fn release(self, transaction: &Transaction) -> Result<()> {
+        let statements = || self.statement..=self.statement;
+        let call = || calls::Rollback { transaction: transaction.id, statements: statements(), keep_locks: false };
+        all(self.tablets.iter().map(|tablet| transaction.kv.router().call(*tablet, call())).collect()).await.map(drop)
+    }
+}
