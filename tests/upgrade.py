@@ -173,6 +173,21 @@ class Cluster:
         ]:
             self.wait_for_answer(node, query, list(map(str, expected)))
 
+    def check_long_values(self) -> None:
+        """Every build reads and changes the long rows that the others have written."""
+        first, body = self.nodes[0], "repeat(md5(k::text), 1000)"
+        self.insist(first, "CREATE TABLE IF NOT EXISTS pages (k int PRIMARY KEY, views int, body text)")
+        self.insist(first, f"INSERT INTO pages SELECT k, 0, {body} FROM generate_series(1, 20) k ON CONFLICT DO NOTHING")
+        for node in self.nodes:
+            self.insist(node, "UPDATE pages SET views = views + 1")
+            self.wait_for_answer(node, f"SELECT count(*) FROM pages WHERE body = {body}", ["20"])
+
+    def logs_long_values_again(self) -> bool:
+        first, position = self.nodes[0], "SELECT pg_current_wal_lsn() - '0/0'"
+        before = int(first.sql(position) or 0)
+        self.check_long_values()
+        return int(first.sql(position) or 0) - before > 20 * 32000
+
     def wait_for_answer(self, node: Node, query: str, expected: list[str]) -> None:
         wait_until(f"the right answer to {query}", lambda: (node.sql(query) or "").split() == expected)
 
@@ -212,6 +227,9 @@ def upgrade(cluster: Cluster, old: str, new: str, has_same_features: bool) -> No
         check(first.features() == before, "a feature was enabled beside an old node")
         if "application_sql" in before:
             cluster.check_row_order(first)
+            cluster.check_long_values()
+    if "recent_sql" in before and "long_values" not in before:
+        check(cluster.logs_long_values_again(), "rows were split beside an old node")
     if "recent_sql" not in before:
         check(not any(accepted_recent_sql(first)), "newer SQL was accepted beside an old node")
     subprocess.run([new, "node", "list", "--http-port", str(first.http_port)], check=True)
@@ -231,6 +249,7 @@ def check_new_features(cluster: Cluster, old: str, before: set[str]) -> None:
     wait_until("enabling the features", lambda: all(node.features() > before for node in cluster.nodes))
     print("enabled:", ", ".join(sorted(first.features() - before)))
     check(all(accepted_recent_sql(first)), "newer SQL was refused after the upgrade")
+    wait_until("storing long values apart", lambda: not cluster.logs_long_values_again())
 
     third.stop()
     third.start(old)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -396,6 +396,16 @@ def fill_scalable(node: Node) -> list[str]:
             "CREATE TABLE fresh (id int PRIMARY KEY); SELECT partitioning FROM system.tables WHERE table_name = 'fresh'; DROP TABLE fresh"]
 
 
+def fill_long_values(node: Node) -> list[str]:
+    """Split rows in SSTables, in the log and in an open transaction."""
+    node.sql("""CREATE TABLE doc (id int PRIMARY KEY, views int, body text, tags text[]);
+        INSERT INTO doc SELECT g, 0, repeat(md5(g::text), 600), ARRAY[repeat('t', g * 200)] FROM generate_series(1, 120) g;
+        VACUUM doc; UPDATE doc SET views = 1 WHERE id % 2 = 0; UPDATE doc SET body = body || 'x' WHERE id % 7 = 0;
+        UPDATE doc SET body = 'short' WHERE id % 11 = 0; DELETE FROM doc WHERE id % 13 = 0;""")
+    node.leave_open("UPDATE doc SET body = body || 'open';")
+    return ["SELECT sum(views) FROM doc", "SELECT md5(string_agg(md5(doc::text), '' ORDER BY id)) FROM doc"]
+
+
 def fill_locks(node: Node) -> list[str]:
     """What the feature object_locks stores. The open change has the first slot of ids, so the others draw from the second."""
     node.leave_open(f"CREATE TABLE unfinished ({COLUMNS}); {rows('unfinished', 1, 400)}")
@@ -513,7 +523,7 @@ def make(binary, kind):
                        "defaults": fill_defaults, "scalable": fill_scalable, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent, "index-keyspaces": fill_index_keyspaces,
-                       "text-search": fill_text_search,
+                       "text-search": fill_text_search, "long-values": fill_long_values,
                        "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
@@ -535,7 +545,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "replication", "rebuilt"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "replication", "rebuilt"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

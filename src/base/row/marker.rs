@@ -13,6 +13,7 @@ pub(super) const TRUE: u8 = 0xc3;
 pub(super) const BIN_8: u8 = 0xc4;
 pub(super) const BIN_16: u8 = 0xc5;
 pub(super) const BIN_32: u8 = 0xc6;
+pub(super) const EXT_8: u8 = 0xc7;
 pub(super) const FLOAT_32: u8 = 0xca;
 pub(super) const FLOAT_64: u8 = 0xcb;
 pub(super) const UINT_8: u8 = 0xcc;
@@ -241,7 +242,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Strings, bytes, arrays, and the kinds that rows do not use (maps, extensions), which are broken.
+    /// Strings, bytes, arrays, references to long values, and the kinds that rows do not use (maps, other extensions), which are broken.
     fn skip_any(&mut self) -> Option<()> {
         let mut pending = 1_usize;
         while pending > 0 {
@@ -250,7 +251,8 @@ impl<'a> Cursor<'a> {
                 STR_8 | STR_16 | STR_32 => self.skip_string()?,
                 BIN_8 | BIN_16 | BIN_32 => self.binary().map(|_| ())?,
                 0x90..=0x9f | ARRAY_16 | ARRAY_32 => pending += self.array()?,
-                0x80..=0x8f | 0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 | 0xde | 0xdf => return None,
+                EXT_8 => self.bytes_of(super::long::REFERENCE_BYTES).and_then(super::long::digest_in).map(|_| ())?,
+                0x80..=0x8f | 0xc1 | 0xc8 | 0xc9 | 0xd4..=0xd8 | 0xde | 0xdf => return None,
                 _ => self.skip()?,
             }
         }

@@ -24,6 +24,7 @@ mod columns;
 mod decode;
 mod edit;
 mod encode;
+pub mod long;
 mod marker;
 mod packed;
 

@@ -8,7 +8,7 @@ use super::{
         change_table, current_table, free_index_name, is_name_taken, next_oid, relation_exists, replace_table, skipping,
     },
     fill::fill_indexes,
-    index_placement::Alteration,
+    index_placement::{Alteration, note_if_made_local},
 };
 use crate::{
     base::{
@@ -52,7 +52,9 @@ pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex, s
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
     let method = stored_method(execution, create.index.method);
-    let index = Index { name: name.clone(), method, ..create.index.clone() };
+    // Each replica of a multi-leader table derives its indexes from its own rows, so they are all local.
+    let index = Index { name, method, hash: create.index.hash && !table.is_multi(), ..create.index.clone() };
+    note_if_made_local(execution, &table, &create.index, &index);
     if let Some(notice) = uselessness(&table, &index) {
         execution.connection.notice(notice);
     }
@@ -123,10 +125,11 @@ pub fn prepare_key_column(table: &mut Table, id: ColumnId) {
 }
 
 pub(super) fn next_number(table: &mut Table) -> Result<IndexId> {
-    let next = table.next_index.0.checked_add(1).ok_or_else(|| {
-        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the table has had too many indexes")
-            .with_hint("Recreate the table.")
-    })?;
+    let next =
+        table.next_index.0.checked_add(1).filter(|next| *next <= crate::base::row::long::INDEX.0).ok_or_else(|| {
+            Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the table has had too many indexes")
+                .with_hint("Recreate the table.")
+        })?;
     Ok(std::mem::replace(&mut table.next_index, IndexId(next)))
 }
 

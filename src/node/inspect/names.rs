@@ -5,7 +5,7 @@
 
 use super::{PAUSE, folders::Core, hex, looker::Looker, replay::replay, tablet::Tablet};
 use crate::{
-    base::{ids::IndexId, key, text, time::Timestamp, value::Value},
+    base::{ids::IndexId, key, row::long, text, time::Timestamp, value::Value},
     catalog::{self, Catalog, KEY_VALUE_STORAGE, SYSTEM_PREFIX, SYSTEM_STORAGE, Table},
     error::Result,
     storage::lsm::Stored,
@@ -67,6 +67,10 @@ async fn read_catalog(looker: &Looker, tablet: &Tablet<'_>) -> Result<Catalog> {
 impl Names {
     /// The table, index and partition of a key, and its columns; as numbers and bytes where nothing else is known.
     pub fn parts(&self, key: &[u8]) -> [String; 4] {
+        if let Some((_, column)) = long::column_of(key) {
+            let [table, _, partition, values] = self.parts(&long::row_key(key));
+            return [table, format!("(long values of column {})", u32::from(column) + 1), partition, values];
+        }
         let Some((storage, index, partition, columns)) = key::split(key) else {
             return [String::new(), String::new(), String::new(), hex(key)];
         };

@@ -10,6 +10,7 @@ use crate::{
     base::{
         ids::{IndexId, StorageId},
         key, merge, msgpack,
+        row::long,
         time::Timestamp,
     },
     catalog::{self, Catalog, SYSTEM_STORAGE, recovery::advanced_counter, sequence_blocks::Counter},
@@ -19,7 +20,7 @@ use crate::{
     shard,
     storage::{
         log::{Log, LogPosition},
-        lsm::{Cursor, Direction, View},
+        lsm::{Cursor, Direction, Lsm, ValueRef, View},
     },
     txn::{Broken, Follower, Sequencer},
 };
@@ -42,6 +43,8 @@ struct Writer<'a> {
     serials: SerialValues<'a>,
     /// Keys of tables and indexes that are newer than the catalog.
     unknown_keys: u64,
+    /// Rows that are left out because a long value was skipped as damaged.
+    damaged_rows: u64,
     late: LateWrites,
 }
 
@@ -83,9 +86,13 @@ pub(super) async fn copy(
     let (clock, flush_bytes) = (&*first.sequencer, first.lsm.memtable_bytes);
     let at = clock.draw(recovery.env.wall_micros());
     let late = LateWrites::default();
-    let mut writer = Writer { plan, catalog, trees, flush_bytes, clock, at, serials, unknown_keys: 0, late };
+    let mut writer =
+        Writer { plan, catalog, trees, flush_bytes, clock, at, serials, unknown_keys: 0, damaged_rows: 0, late };
     writer.merge_sources(recovery).await?;
     writer.write_system_rows(recovery, notes).await?;
+    if writer.damaged_rows > 0 {
+        notes.add("lost", format!("{} rows with a damaged long value", writer.damaged_rows));
+    }
     if writer.unknown_keys > 0 {
         let count = writer.unknown_keys;
         notes
@@ -117,12 +124,13 @@ impl Writer<'_> {
         let all_bytes = self.plan.sources.iter().map(|source| source.raw_bytes).sum();
         let (mut heads, mut due) = (BTreeSet::<(Vec<u8>, usize)>::new(), Vec::from_iter(0..cursors.len()));
         let (mut keys, mut done_bytes, plan) = (0u64, 0u64, self.plan);
-        let mut hints = plan.hints.iter().peekable();
+        let (mut hints, mut values) = (plan.hints.iter().peekable(), vec![None; cursors.len()]);
         loop {
             for source in due.drain(..) {
                 let cursor = &mut cursors[source];
-                if cursor.next().await? {
-                    done_bytes += (cursor.key().len() + cursor.value().len()) as u64;
+                values[source] = self.next_value(plan.sources[source].replica.lsm(), cursor).await?;
+                if let Some(value) = &values[source] {
+                    done_bytes += (cursor.key().len() + value.len()) as u64;
                     heads.insert((cursor.key().to_vec(), source));
                 }
             }
@@ -138,7 +146,7 @@ impl Writer<'_> {
             }
             let found = due.iter().map(|&source| Candidate {
                 source,
-                value: cursors[source].value(),
+                value: values[source].as_deref().unwrap_or_default(),
                 at: cursors[source].timestamp(),
             });
             self.take(&key, &found.collect::<Vec<_>>(), hint).await?;
@@ -147,6 +155,24 @@ impl Writer<'_> {
             }
             keys += 1;
         }
+    }
+
+    /// Moves a cursor to the next row or index entry, and returns it whole.
+    async fn next_value(&mut self, tree: &Lsm, cursor: &mut Cursor) -> Result<Option<ValueRef>> {
+        while cursor.next().await? {
+            if long::is_split(cursor.value())
+                && long::storage_of_row(cursor.key()).is_some_and(|it| it >= catalog::FIRST_USER_STORAGE)
+            {
+                // The row stays split if all SSTables with long values were skipped as damaged.
+                match tree.get(&View::at(Timestamp::MAX), cursor.key()).await?.filter(|row| !long::is_split(row)) {
+                    Some(row) => return Ok(Some(row)),
+                    None => self.damaged_rows += 1,
+                }
+            } else if long::column_of(cursor.key()).is_none() {
+                return Ok(cursor.value_ref());
+            }
+        }
+        Ok(None)
     }
 
     /// Writes the valid version of a key, if it has one.

@@ -11,7 +11,7 @@ use super::{
     skip::{Move, Skip},
 };
 use crate::{
-    base::{ids::IndexId, key, position::Intervals},
+    base::{ids::IndexId, key, position::Intervals, row::long::Unread},
     catalog::{Keyspace, Table},
     error::{Error, Result},
     sql::spans::Range,
@@ -83,6 +83,8 @@ pub(super) struct Position {
     pub begun: Option<usize>,
     /// The rest of a range is skipped once so many of its entries are counted.
     pub range_entries_max: Option<usize>,
+    /// See [`Scan::leave_unread`].
+    pub unread: Unread,
     /// Of a skip scan.
     pub skip: Option<Box<Skip>>,
     /// That of the scans that have ended.
@@ -188,10 +190,11 @@ impl Position {
                     // Opening a range may wait for commits.
                     self.permit = None;
                     let transactions = &parts[part].tablet.transactions;
-                    let scan = match self.begun == Some(part) {
+                    let mut scan = match self.begun == Some(part) {
                         false => transactions.scan(view, range, direction).await,
                         true => transactions.resume_scan(view, range, direction).await,
                     };
+                    scan.leave_unread(self.unread);
                     (lane.part, lane.counted) = (part, 0);
                     lane.scan.insert(scan)
                 }

@@ -27,7 +27,7 @@ use crate::{
         limits::{BATCH_BYTES, BATCH_ROWS, SHORT_BATCH_BYTES},
         merge,
         position::Intervals,
-        row,
+        row::{self, long::Unread},
         time::Timestamp,
         types::DataType,
         value::Value,
@@ -93,6 +93,7 @@ pub struct Source {
     batch_bytes: usize,
     /// Type of each column put out, and its value in rows that are older than the column.
     wanted: Vec<(DataType, Value)>,
+    unread: Unread,
     /// Bytes of these values, which a row may have in a batch beyond what is stored.
     missing_bytes: usize,
     /// How many rows the next batch is likely to have.
@@ -152,6 +153,7 @@ impl Source {
             batch_bytes: SHORT_BATCH_BYTES,
             missing_bytes: wanted.iter().map(|(_, value)| value_bytes(value) - size_of::<Value>()).sum(),
             wanted,
+            unread: Unread::all_but(plan.columns.iter().copied()),
             expected_rows: if plan.first_rows < FIRST_ROWS_MAX { plan.first_rows + SURPLUS_ROWS } else { 0 },
             plan,
         })
@@ -184,7 +186,7 @@ impl Source {
         match &mut self.points {
             None => {
                 self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
-                self.position.skip = skip;
+                (self.position.skip, self.position.unread) = (skip, self.unread);
                 self.position.range_entries_max = most.and_then(|most| usize::try_from(most.as_integer()?).ok());
             }
             Some(points) => points.extend(ranges.into_iter().rev().filter_map(|(part, (start, _))| match start {
@@ -363,7 +365,7 @@ impl Source {
         {
             let tablet = &self.parts[part].tablet;
             let read = |stored: &[u8]| self.push(batch, &key, stored).map(|()| stored.len());
-            let read = tablet.transactions.get_with(&self.view, &key, read).await;
+            let read = tablet.transactions.get_columns(&self.view, &key, self.unread, read).await;
             let bytes = read.map_err(|failure| tablet.error(failure))?.transpose()?.unwrap_or(0);
             gauge.estimate += key.len() + bytes + self.missing_bytes;
             looked_up += 1;
@@ -514,7 +516,8 @@ impl Source {
             let (tablet, key) = row_keys.of_entry(&self.plan.table, rows, own.id, scan.key(), scan.value())?;
             // A row that is in memory is taken at once. The first that is not waits, and so do all behind it.
             let read = |stored: &[u8]| self.push(batch, key, stored).map(|()| stored.len());
-            match (is_local && self.row_keys.is_empty()).then(|| own.transactions.look_with(&self.view, key, read)) {
+            let look = || own.transactions.look_columns(&self.view, key, self.unread, read);
+            match (is_local && self.row_keys.is_empty()).then(look) {
                 Some(Ok(Look::Value(Some(read)) | Look::Own(Some(read)))) => bytes += read?,
                 _ => self.row_keys.push((tablet, key.to_vec())),
             }
@@ -563,7 +566,8 @@ impl Source {
         for (tablet, key) in keys.iter().filter(|_| !self.plan.table.is_placed_by_own_columns(self.plan.index)) {
             let Some(part) = self.parts.iter().find(|part| part.tablet.id == *tablet) else { break };
             let read = |stored: &[u8]| self.push(batch, key, stored).map(|()| stored.len());
-            let Ok(Some(read)) = part.tablet.transactions.get_with(&self.view, key, read).await else { break };
+            let found = part.tablet.transactions.get_columns(&self.view, key, self.unread, read).await;
+            let Ok(Some(read)) = found else { break };
             (count, bytes) = (count + 1, bytes + read?);
             if bytes >= BATCH_BYTES {
                 break;

@@ -60,7 +60,7 @@ pub(super) fn metrics(shard: &Shard, of_clients: Option<CoreMetrics>) -> Result<
         ("aborts", transactions.aborted),
         ("conflicts", transactions.conflicts),
         ("lock_waits", transactions.lock_waits),
-        ("log_position", shard.log().durable_end().0),
+        ("log_position", shard.log().unpadded_end()),
         ("log_records", status.log.records),
         ("log_syncs", status.log.writes),
         ("log_written_bytes", status.log.written_bytes),

@@ -9,6 +9,7 @@ use super::{
     changed::Written,
     failure::{conflict, gone},
     gate::Gate,
+    long_values::Splitter,
     pending::{Pending, key_hash},
     record::Encoder,
     row_change::is_committed,
@@ -334,7 +335,7 @@ impl Transactions {
     pub(super) fn start_commit(
         &self,
         transaction: Option<TransactionId>,
-        changes: Changes,
+        mut changes: Changes,
         versions: Vec<Timestamp>,
         spilled_storages: &[StorageId],
     ) -> Result<Ticket, Failure> {
@@ -345,6 +346,7 @@ impl Transactions {
             return Err(super::out_of_timestamps().into());
         }
         self.check_epoch()?;
+        Splitter(self).split(&mut changes, &self.0.state.borrow().pending, transaction);
         let at = self.draw();
         let appended = {
             let mut record = self.0.record.borrow_mut();

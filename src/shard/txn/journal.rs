@@ -137,6 +137,11 @@ impl Journal {
         matches!(self, Journal::Replicated(replicated) if replicated.group.takes_sstables())
     }
 
+    /// See [`Group::takes_long_values`].
+    pub fn takes_long_values(&self) -> bool {
+        if let Journal::Replicated(replicated) = self { replicated.group.takes_long_values() } else { true }
+    }
+
     /// See [`Group::acknowledgement`].
     #[inline]
     pub fn acknowledgement(&self, position: LogPosition) -> Option<Acknowledgement> {
@@ -162,6 +167,10 @@ pub trait Group {
     /// Fails if too many replicas have used so much of their disk reserves.
     fn check_reserve(&self, _from: ReserveUse) -> Result<()> {
         Ok(())
+    }
+    /// Whether all replicas can read split rows.
+    fn takes_long_values(&self) -> bool {
+        false
     }
     /// Whether all replicas can read records with SSTables.
     fn takes_sstables(&self) -> bool {
@@ -273,6 +282,6 @@ impl Replicated {
 
 /// The partition is led elsewhere by now (57P03).
 pub(super) fn leads_no_more() -> Error {
-    let error = Error::new(SqlState::CANNOT_CONNECT_NOW, "the partition is led by another replica now");
+    let error = Error::new(SqlState::CANNOT_CONNECT_NOW, "the tablet is led by another replica now");
     error.with_hint("Run the transaction again.")
 }

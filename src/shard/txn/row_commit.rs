@@ -14,6 +14,7 @@
 use super::{
     Broken, Failure, TableUse, Transactions,
     commit::{SHORT_COMMIT_WRITES_MAX, Ticket},
+    long_values::Splitter,
     pending::{Pending, key_hash},
     row_change::is_committed,
     row_locks::key_share_marker,
@@ -25,6 +26,7 @@ use crate::{
         ids::TransactionId,
         limits::ROW_BYTES_MAX,
         lock_mode::LockMode,
+        row::long::{Unread, is_split},
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -70,6 +72,8 @@ enum Stop {
 /// The newest version of a key.
 enum Latest {
     Pending(Rc<Pending>),
+    /// A pending row with its long values.
+    Joined(Vec<u8>),
     Applied(Option<ValueRef>),
 }
 
@@ -77,6 +81,7 @@ impl Latest {
     fn value(&self, key: &[u8]) -> Option<&[u8]> {
         match self {
             Latest::Pending(commit) => commit.version_of(key).flatten(),
+            Latest::Joined(row) => Some(row),
             Latest::Applied(value) => value.as_deref(),
         }
     }
@@ -173,6 +178,14 @@ impl<'a> RowCommit<'a> {
                 self.read_from = Some(Ticket { at: commit.proposed, end: commit.end });
             }
             if !transactions.is_broken(Broken::IgnoresPendingVersion) {
+                if transactions.0.lsm.long_columns().concern(key, Unread::default())
+                    && let Some(row) = commit.version_of(key).flatten().filter(|row| is_split(row))
+                {
+                    return Splitter(transactions)
+                        .join_pending(key, row, pending)
+                        .map(Latest::Joined)
+                        .ok_or(Stop::Decline);
+                }
                 return Ok(Latest::Pending(commit.clone()));
             }
         }

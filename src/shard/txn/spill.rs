@@ -13,6 +13,7 @@ use super::{
     buffer::Buffer,
     failure::{conflict, gone},
     locks::Locks,
+    long_values::Splitter,
     pending::{Pending, key_hash, storages_of},
     record::Encoder,
     state::Counters,
@@ -108,10 +109,11 @@ impl Transactions {
         };
         Counters::count(&self.0.statistics.spills);
         let (mut versions, mut key_preserving) = (Vec::with_capacity(groups.len()), Vec::new());
-        for (number, SpilledWrites { statement, changes, preserves_keys }) in groups.into_iter().enumerate() {
+        for (number, SpilledWrites { statement, mut changes, preserves_keys }) in groups.into_iter().enumerate() {
             let at = Timestamp(base.0 + number as u64 * Timestamp::STEP);
             versions.push((statement, at));
             key_preserving.extend(preserves_keys.then_some(at));
+            Splitter(self).split(&mut changes, &self.0.state.borrow().pending, Some(transaction));
             if let Err(failure) = self.apply_provisional(transaction, at, &changes) {
                 // What was in the buffer is lost (the disk is full), and so is the transaction.
                 versions.iter().for_each(|(_, version)| self.resolve(&[*version], Resolution::Aborted));

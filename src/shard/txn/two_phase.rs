@@ -18,6 +18,7 @@ use super::{
     applying::Work,
     failure::{conflict, gone},
     follower::Found,
+    long_values::Splitter,
     pending::{Pending, storages_of},
     record::{Decision, Encoder},
     row_locks::pending_keys,
@@ -93,7 +94,7 @@ impl Transactions {
     ) -> Result<(Timestamp, LogPosition), Failure> {
         // Neither a follower nor recovery would accept the record.
         if participants.len() > PARTICIPANTS_MAX {
-            let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the transaction writes to too many partitions");
+            let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the transaction writes to too many tablets");
             return Err(error.with_hint("Split the work over several transactions.").into());
         }
         self.0.journal.check_followers()?;
@@ -105,7 +106,8 @@ impl Transactions {
         self.0.changed.add(&open.written);
         let proposed = reserved.map_or_else(|| self.draw(), |(at, _)| at);
         let versions: Vec<Timestamp> = open.spilled.iter().map(|(_, version)| *version).collect();
-        let (changes, locked) = (open.buffer.into_writes(), open.locked.into_keys());
+        let (mut changes, locked) = (open.buffer.into_writes(), open.locked.into_keys());
+        Splitter(self).split(&mut changes, &state.pending, Some(transaction));
         let start = self.0.journal.end();
         let appended = {
             let mut record = self.0.record.borrow_mut();

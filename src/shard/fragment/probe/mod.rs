@@ -29,6 +29,7 @@ use super::{
 use crate::{
     base::{
         boxed::{Boxed, boxed},
+        row::long::Unread,
         time::Timestamp,
     },
     error::{Error, Result},
@@ -245,6 +246,10 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
     }
     let (mut position, mut reply) =
         (Position::new(ranges, true, call.reverse), Reply::new(layout, call, must_be_latest));
+    if call.columns != 0 && !call.wants_versions {
+        let kept = (0..u64::BITS - call.columns.leading_zeros()).filter(|column| (call.columns >> column) & 1 == 1);
+        position.unread = Unread::all_but(kept.map(|column| column as usize));
+    }
     while !reply.is_full() && position.advance(parts, call.view).await? {
         // The read of a row may wait for a commit.
         position.release_permit();

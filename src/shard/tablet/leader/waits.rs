@@ -83,7 +83,7 @@ impl Appointee {
             return Err(full);
         }
         let wanted = self.state.leading.borrow().sync_followers;
-        let message = format!("partition {} has fewer live followers than sync_followers = {wanted}", self.tablet());
+        let message = format!("tablet {} has fewer live followers than sync_followers = {wanted}", self.tablet());
         Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
             .with_hint("Nothing was written. Start its followers or resume their replication; see system.replicas.")
             .with_final())
@@ -95,8 +95,8 @@ impl Appointee {
         if self.all_in_sync(|_| false) || !self.all_in_sync(|it| self.replicas.is_paused_with(it.id.node)) {
             return Ok(());
         }
-        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("replication of partition {} is paused", self.tablet()))
-            .with_detail("Transactions over several partitions and schema changes need the followers in sync.")
+        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("replication of tablet {} is paused", self.tablet()))
+            .with_detail("Transactions over several tablets and schema changes need the followers in sync.")
             .with_hint("Resume it with POST /nodes/{id}/replication.")
             .with_final())
     }
@@ -130,7 +130,7 @@ impl Appointee {
             true => Ok(()),
             false if !self.leads(term) => Err(self.replicas.led_elsewhere(self.tablet())),
             false => {
-                let message = format!("the followers of partition {} do not answer", self.tablet());
+                let message = format!("the followers of tablet {} do not answer", self.tablet());
                 Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint("system.replicas shows their state."))
             }
         }
@@ -167,7 +167,7 @@ impl txn::Group for LeaderJournal {
             .appointee()
             .is_some_and(|it| it.state.successor.get().or(it.replica.integrity.forced_successor.get()).is_some())
         {
-            let error = Error::new(SqlState::CANNOT_CONNECT_NOW, "the partition is being handed to another leader");
+            let error = Error::new(SqlState::CANNOT_CONNECT_NOW, "the tablet is being handed to another leader");
             return Err(error.with_hint("Run the transaction again."));
         }
         self.proposer.propose(record)
@@ -175,6 +175,10 @@ impl txn::Group for LeaderJournal {
 
     fn hurry(&self) {
         self.proposer.hurry();
+    }
+
+    fn takes_long_values(&self) -> bool {
+        self.proposer.takes_long_values()
     }
 
     fn takes_sstables(&self) -> bool {

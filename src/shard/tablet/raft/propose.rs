@@ -42,6 +42,11 @@ impl txn::Group for Proposer {
         (self.push)();
     }
 
+    fn takes_long_values(&self) -> bool {
+        let link = self.replicas.upgrade().and_then(|replicas| replicas.0.link.borrow().clone());
+        link.is_some_and(|link| link.is_enabled(Feature::LongValues))
+    }
+
     fn takes_sstables(&self) -> bool {
         let link = self.replicas.upgrade().and_then(|replicas| replicas.0.link.borrow().clone());
         link.is_some_and(|link| link.is_enabled(Feature::BatchedCalls))
@@ -65,5 +70,5 @@ fn refused(refusal: raft::Refusal) -> Error {
         raft::Refusal::Overloaded => SqlState::INSUFFICIENT_RESOURCES,
         _ => SqlState::CANNOT_CONNECT_NOW,
     };
-    Error::new(state, format!("the partition takes no writes here: {refusal}")).with_hint("Run the transaction again.")
+    Error::new(state, format!("the tablet takes no writes here: {refusal}")).with_hint("Run the transaction again.")
 }

@@ -201,6 +201,8 @@ struct Inner {
     identity: u64,
     appender: RefCell<Appender>,
     durable: Cell<u64>,
+    /// Its end when it was opened.
+    opened_at: u64,
     /// Position up to which there is something to write without delay.
     wanted: Cell<u64>,
     /// Something is to be written after [`SOON`] at the latest.
@@ -270,6 +272,7 @@ impl Log {
             identity,
             appender: RefCell::new(Appender::new(tail, options.segment_bytes)),
             durable: Cell::new(tail.end),
+            opened_at: tail.end,
             wanted: Cell::new(tail.end),
             soon: Cell::new(false),
             waiters: Waiters::default(),
@@ -334,6 +337,11 @@ impl Log {
             statistics.payload_bytes += bytes as u64;
         });
         Ok(LogPosition(inner.append_with(|appender| appender.append(payload))))
+    }
+
+    /// A position that advances by the bytes of records, without headers and padding. A restart moves it on to the real end.
+    pub fn unpadded_end(&self) -> u64 {
+        self.0.inner.opened_at + self.0.inner.statistics.get().payload_bytes
     }
 
     /// Has everything appended so far written.

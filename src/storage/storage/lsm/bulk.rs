@@ -50,6 +50,8 @@ pub struct Bulk {
     /// By the prefix of the keys: each partition of an index by itself, as sorted loads are sorted within these.
     groups: BTreeMap<u64, Group>,
     rows: usize,
+    /// In bytes, with its key.
+    pub longest_entry: usize,
 }
 
 #[derive(Default)]
@@ -117,7 +119,7 @@ impl Look {
 impl Bulk {
     /// An empty bulk, whose versions will stand at `at`.
     pub fn new(at: Timestamp) -> Bulk {
-        Bulk { memtable: Rc::default(), at, groups: BTreeMap::new(), rows: 0 }
+        Bulk { memtable: Rc::default(), at, groups: BTreeMap::new(), rows: 0, longest_entry: 0 }
     }
 
     /// When its versions stand.
@@ -129,13 +131,18 @@ impl Bulk {
         &self.memtable
     }
 
-    /// Its writes as a pack again. Those of one key keep their order.
+    /// Its writes. Those of one key keep their order.
+    pub fn entries(&self) -> impl Iterator<Item = pack::Entry<'_>> {
+        self.groups.values().flat_map(|group| &group.rows).map(|row| {
+            let entry = self.memtable.entry(row.place);
+            pack::Entry { key: entry.key, value: entry.value, insert: row.insert, row: row.number.into() }
+        })
+    }
+
+    /// The same as a pack again.
     pub fn to_pack(&self) -> Pack {
         let mut pack = Pack::with_capacity(self.memtable.bytes());
-        for row in self.groups.values().flat_map(|group| &group.rows) {
-            let entry = self.memtable.entry(row.place);
-            pack.push(entry.key, entry.value, row.insert, row.number.into());
-        }
+        self.entries().for_each(|entry| pack.push(entry.key, entry.value, entry.insert, entry.row));
         pack
     }
 
@@ -167,6 +174,7 @@ impl Bulk {
             let mark = next + pack::MARK.start..next + pack::MARK.end;
             bytes[mark].copy_from_slice(&self.at.0.to_le_bytes());
             next += length;
+            self.longest_entry = self.longest_entry.max(length);
         }
         if next != bytes.len() {
             return Err(Error::internal("a pack of writes that ends early"));

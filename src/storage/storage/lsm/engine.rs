@@ -13,6 +13,7 @@ use super::compaction::pick::level_zero_depth;
 use super::deleted::DeletedRange;
 use super::file::{Store, Table};
 use super::image::{Image, Imaging};
+use super::long::LongColumns;
 use super::lookup::{self, Held, Lookup, Scratch};
 use super::manifest::edit::{Edit, State};
 use super::manifest::file::{Failure, Found, ManifestFile, manifest_name};
@@ -24,7 +25,7 @@ use super::resident;
 use super::retention::{Gone, Provisional, Resolution, View};
 use super::version::{Sealed, Snapshot, Version};
 use super::warm::Warming;
-use crate::base::time::Timestamp;
+use crate::base::{row::long::Unread, time::Timestamp};
 use crate::env::Env;
 use crate::env::signal::Signal;
 use crate::error::{Error, Result};
@@ -81,6 +82,7 @@ pub struct Engine {
     /// What was applied when a memtable was sealed last.
     sealed_at: Cell<LogPosition>,
     pub gone: RefCell<Rc<Gone>>,
+    pub long: Rc<LongColumns>,
     pub hooks: RefCell<Hooks>,
     pub counters: Counters,
     /// Something was sealed, or work has become possible otherwise.
@@ -119,6 +121,8 @@ impl Engine {
     pub fn new(env: &Env, options: Options, store: Rc<Store>, found: Found, version: Version) -> Engine {
         let Found { state, extent, log } = found;
         store.tables_changed(version.newest());
+        let long = Rc::<LongColumns>::default();
+        long.note_tables(&version);
         let active = Rc::new(Memtable::new(options.memtable_bytes.min(store.memory.even_memtable_bytes())));
         let snapshot = Rc::new(Snapshot::new(active, Vec::new(), Rc::new(version)));
         Engine {
@@ -138,6 +142,7 @@ impl Engine {
             extent: Cell::new(extent),
             log_reached: log,
             gone: RefCell::default(),
+            long,
             hooks: RefCell::default(),
             counters: Counters::default(),
             flush_wanted: Signal::new(),
@@ -166,7 +171,10 @@ impl Engine {
     fn install(&self, snapshot: Snapshot) {
         if !Rc::ptr_eq(&snapshot.version, &self.snapshot.borrow().version) {
             self.store.tables_changed(snapshot.version.newest());
+            self.long.forget(&self.gone.borrow());
+            self.long.note_tables(&snapshot.version);
         }
+        self.cleanup.gaps.note_new_state(!Rc::ptr_eq(&snapshot.active, &self.snapshot.borrow().active));
         let snapshot = Rc::new(snapshot);
         let mut history = self.history.borrow_mut();
         history.push(Rc::downgrade(&snapshot));
@@ -210,9 +218,11 @@ impl Engine {
                 active.note_provisional(at);
             }
             let counted = writes.into_iter().inspect(|&(key, value)| {
+                self.cleanup.gaps.note_write(key);
                 if value.is_none() {
                     self.cleanup.note_delete();
                 }
+                self.long.note_key(key);
                 self.applied_bytes.update(|bytes| bytes + key.len() + value.map_or(0, <[u8]>::len));
                 if !resident.is_empty() {
                     let bytes = resident::entry_bytes(&resident, key, value);
@@ -287,6 +297,23 @@ impl Engine {
         if snapshot.deleted.is_empty() { find() } else { Ok(snapshot.deleted.seen(key, view.snapshot, find()?)) }
     }
 
+    /// The same with the long values of a row.
+    #[inline]
+    pub fn find_row(
+        &self,
+        snapshot: &Snapshot,
+        held: &Held<'_>,
+        view: &View,
+        key: &[u8],
+        unread: Unread,
+    ) -> Result<Lookup> {
+        if self.long.is_empty() {
+            return self.find_visible(snapshot, held, view, key);
+        }
+        let find = |key: &[u8]| self.find_visible(snapshot, held, view, key);
+        self.long.join(key, find(key)?, unread, &find)
+    }
+
     /// The newest version of a key that was not aborted.
     pub fn find_newest(&self, snapshot: &Snapshot, held: &Held<'_>, key: &[u8]) -> Result<Lookup> {
         let provisional = self.options.retention.provisional.borrow();
@@ -324,6 +351,7 @@ impl Engine {
             self.seal();
         }
         self.count_resident(&memtable);
+        self.cleanup.gaps.note_load(|first, last| memtable.touches(first, last));
         self.push_sealed(&self.current(), memtable);
     }
 
@@ -482,6 +510,10 @@ impl Engine {
         let version = Rc::new(Version::new(levels, state.deleted.clone()));
         if let Some(flushed) = flushed {
             self.at_rest.set(false);
+            if flushed.is_empty() && !added.is_empty() {
+                // The rows of an ingested SSTable appear only now.
+                self.cleanup.gaps.note_load(|first, last| added.values().any(|it| it.meta.overlaps(first, last)));
+            }
             let made = |(memtable, _): &mut (Rc<Memtable>, Imaging)| Rc::ptr_eq(memtable, flushed);
             for (_, imaging) in self.images.borrow_mut().extract_if(.., made) {
                 imaging.fill(Image::new(state.clone(), version.clone()));

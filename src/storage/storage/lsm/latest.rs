@@ -1,18 +1,30 @@
 //! The newest version of every key of a range, tombstones among them.
 //!
-//! For those who copy what has changed after some time: tables in which nothing did are not read.
+//! For those who copy what has changed after some time: tables in which nothing did are not read. Rows come whole, and long
+//! keys are left out.
 
 use super::{
     cursor::merge_of,
     deleted::Deleted,
+    long::Joiner,
     merge::{Merge, Source},
     retention::{Retention, View},
     run::{Reading, Walk},
     spare::Spare,
     version::{Snapshot, Version},
 };
-use crate::{base::time::Timestamp, error::Result};
-use std::{ops::Bound, rc::Rc};
+use crate::{
+    base::{
+        boxed::boxed,
+        row::long::{self, Unread},
+        time::Timestamp,
+    },
+    error::Result,
+};
+use std::{
+    ops::{Bound, RangeBounds},
+    rc::Rc,
+};
 
 /// See the module.
 pub struct Latest {
@@ -27,7 +39,9 @@ pub struct Latest {
     deleted: Deleted,
     /// Whether a damaged block was passed over; `None` if that is an error.
     has_skipped: Option<bool>,
-    _snapshot: Rc<Snapshot>,
+    joiner: Joiner,
+    since: Timestamp,
+    end: Bound<Vec<u8>>,
 }
 
 impl Latest {
@@ -38,6 +52,7 @@ impl Latest {
         (from, end): (Vec<u8>, Bound<Vec<u8>>),
         since: Timestamp,
         reading: Reading,
+        joiner: Joiner,
     ) -> Latest {
         // What a range deletes may be as old as can be.
         let any_deleted = snapshot.deleted.iter().any(|range| range.at > since);
@@ -46,11 +61,11 @@ impl Latest {
                 let properties = &table.meta.properties;
                 any_deleted || properties.newest > since || !properties.provisionals.is_empty()
             });
-            may_be_later.cloned().collect()
+            may_be_later.filter(|table| long::column_of(table.meta.smallest()).is_none()).cloned().collect()
         });
         let version = Rc::new(Version::new(levels.collect(), Vec::new()));
         let narrowed = Snapshot::new(snapshot.active.clone(), snapshot.sealed.clone(), version);
-        let merge = merge_of(&narrowed, &(Bound::Included(from), end), true, reading, &Spare::default());
+        let merge = merge_of(&narrowed, &(Bound::Included(from), end.clone()), true, reading, &Spare::default());
         let view = View::at(Timestamp::MAX);
         let (timestamp, deleted) = (Timestamp::MIN, snapshot.deleted.clone());
         Latest {
@@ -62,7 +77,9 @@ impl Latest {
             last_key: None,
             deleted,
             has_skipped: None,
-            _snapshot: snapshot,
+            joiner,
+            since,
+            end,
         }
     }
 
@@ -91,7 +108,7 @@ impl Latest {
                 Walk::End => return Ok(false),
             }
             let Some(source) = self.merge.current() else { return Ok(false) };
-            if self.last_key.as_deref() == Some(source.key()) {
+            if self.last_key.as_deref() == Some(source.key()) || long::column_of(source.key()).is_some() {
                 continue;
             }
             let Some(at) = self.view.sees(source.timestamp(), &self.retention.provisional.borrow()) else { continue };
@@ -99,6 +116,13 @@ impl Latest {
             let deleted = if self.is_deleted { self.deleted.last_over(source.key(), Timestamp::MAX) } else { None };
             self.timestamp = deleted.unwrap_or(at);
             self.last_key = Some(source.key().to_vec());
+            // Outside of what was asked for, a newer version may be in a table that is not read, and the values of this one gone.
+            let keys = (Bound::<&[u8]>::Unbounded, self.end.as_ref().map(Vec::as_slice));
+            let is_wanted = at > self.since && RangeBounds::<[u8]>::contains(&keys, source.key());
+            let row = source.value().filter(|_| is_wanted && !self.is_deleted).unwrap_or_default();
+            while !self.joiner.try_join((source.key(), row), at, Unread::default())? {
+                boxed(self.joiner.load()).await?;
+            }
             return Ok(true);
         }
     }
@@ -108,9 +132,9 @@ impl Latest {
         self.merge.current().map_or(&[], Source::key)
     }
 
-    /// Its newest value; `None` if it was deleted.
+    /// Its newest value; `None` if it was deleted. A row that was not written after `since` may lack its long values.
     pub fn value(&self) -> Option<&[u8]> {
-        self.merge.current().filter(|_| !self.is_deleted).and_then(Source::value)
+        self.joiner.row().or_else(|| self.merge.current().filter(|_| !self.is_deleted).and_then(Source::value))
     }
 
     /// When it was written.

@@ -2,7 +2,7 @@
 //!
 //! It does not decide what is kept (`compaction::keep`) nor tell the manifest.
 //!
-//! Invariant: all versions of a user key go into the same table.
+//! Invariant: all versions of a user key go into the same table, and the long keys of a column share none with other keys.
 
 use super::compaction::keep::{Keeper, Verdict};
 use super::conflicts::WrittenCommits;
@@ -17,6 +17,7 @@ use super::table::builder::{Shape, TableBuilder};
 use super::writer::TableWriter;
 use crate::base::ids::StorageId;
 use crate::base::key::PREFIX_BYTES;
+use crate::base::row::long;
 use crate::base::time::Timestamp;
 use crate::error::{Error, Result};
 use std::{collections::BTreeMap, rc::Rc};
@@ -36,6 +37,9 @@ impl Cuts {
     /// Whether a table ends before a key.
     #[inline]
     pub fn is_before(&self, builder: &TableBuilder, key: &[u8]) -> bool {
+        if long::column_of(key) != long::column_of(builder.last_key()) {
+            return true;
+        }
         let bytes = builder.file_bytes();
         let is_full = self.table_bytes <= if self.is_weighted { builder.weight() } else { bytes };
         let differs = |len: usize| builder.last_key().get(..len) != key.get(..len);

@@ -4,12 +4,15 @@
 //! of a range is taken from the file offsets of the range's ends, which costs at most two blocks; each sample costs one more.
 
 use super::{
-    Latest, Lsm,
+    Joiner, Latest, Lsm, View,
     file::Table,
     run::Reading,
     table::{block::BlockCursor, format::Handle},
 };
-use crate::{base::time::Timestamp, error::Result};
+use crate::{
+    base::{row::long, time::Timestamp},
+    error::Result,
+};
 use std::ops::Bound;
 
 /// The most samples that one call returns.
@@ -30,16 +33,19 @@ impl Lsm {
     pub fn latest_in(&self, range: (Vec<u8>, Bound<Vec<u8>>), since: Timestamp) -> Latest {
         let engine = self.engine();
         let reading = Reading { read_ahead_bytes: engine.options.read_ahead_bytes, keep: false, eager: false };
-        Latest::new(engine.current(), engine.options.retention.clone(), range, since, reading)
+        let joiner = Joiner::new(self, View::at(Timestamp::MAX));
+        Latest::new(engine.current(), engine.options.retention.clone(), range, since, reading, joiner)
     }
 
-    /// About how many bytes the keys in `start..end` take.
+    /// About how many bytes the keys in `start..end` take, rows with their long values.
     pub async fn approximate_bytes(&self, start: &[u8], end: &[u8]) -> Result<u64> {
-        let snapshot = self.engine().current();
-        let samples = snapshot.memtables().flat_map(|memtable| memtable.sample(start, end, MEMTABLE_SAMPLES_MIN));
-        let mut bytes: u64 = samples.map(|sample| sample.bytes()).sum();
-        for table in snapshot.version.tables() {
-            bytes += Slice::of(table, start, end).await?.bytes;
+        let (snapshot, mut bytes) = (self.engine().current(), 0);
+        for (start, end) in &self.long_columns().ranges_with(start, end) {
+            let samples = snapshot.memtables().flat_map(|memtable| memtable.sample(start, end, MEMTABLE_SAMPLES_MIN));
+            bytes += samples.map(|sample| sample.bytes()).sum::<u64>();
+            for table in snapshot.version.tables() {
+                bytes += Slice::of(table, start, end).await?.bytes;
+            }
         }
         Ok(bytes)
     }
@@ -48,14 +54,15 @@ impl Lsm {
     /// add up to about [`Lsm::approximate_bytes`].
     pub async fn sample_keys(&self, start: &[u8], end: &[u8], count: usize) -> Result<Vec<KeySample>> {
         let (snapshot, count) = (self.engine().current(), count.min(SAMPLES_MAX));
-        let mut samples = Vec::new();
-        for memtable in snapshot.memtables() {
-            let entries = memtable.sample(start, end, MEMTABLE_SAMPLES_MIN.max(4 * count));
-            samples.extend(entries.iter().map(|one| KeySample { key: one.entry.key.to_vec(), bytes: one.bytes() }));
-        }
-        let mut slices = Vec::new();
-        for table in snapshot.version.tables() {
-            slices.push(Slice::of(table, start, end).await?);
+        let (mut samples, mut slices) = (Vec::new(), Vec::new());
+        for (start, end) in &self.long_columns().ranges_with(start, end) {
+            for memtable in snapshot.memtables() {
+                let entries = memtable.sample(start, end, MEMTABLE_SAMPLES_MIN.max(4 * count));
+                samples.extend(entries.iter().map(|one| KeySample { key: one.entry.key.to_vec(), bytes: one.bytes() }));
+            }
+            for table in snapshot.version.tables() {
+                slices.push(Slice::of(table, start, end).await?);
+            }
         }
         let sizes = samples.iter().map(|sample| sample.bytes).chain(slices.iter().map(|slice| slice.bytes));
         let Some(step) = sizes.sum::<u64>().checked_div(count as u64).map(|step| step.max(1)) else {
@@ -63,6 +70,9 @@ impl Lsm {
         };
         for slice in slices {
             slice.sample(slice.bytes.div_ceil(step), &mut samples).await?;
+        }
+        for sample in samples.iter_mut().filter(|sample| long::column_of(&sample.key).is_some()) {
+            sample.key = long::row_key(&sample.key);
         }
         // Rounding may pick the neighbour of a range's first or last entry.
         samples.retain(|sample| (start..end).contains(&sample.key.as_slice()));

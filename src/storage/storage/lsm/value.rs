@@ -18,6 +18,8 @@ pub struct ValueRef {
 enum Home {
     Memtable(Rc<Memtable>, Place),
     Block(Rc<Block>, Span),
+    /// The copy of a split row with its long values.
+    Joined(Rc<Vec<u8>>),
 }
 
 impl ValueRef {
@@ -27,6 +29,10 @@ impl ValueRef {
 
     pub(super) fn in_block(block: Rc<Block>, span: Span, timestamp: Timestamp) -> ValueRef {
         ValueRef { home: Home::Block(block, span), timestamp }
+    }
+
+    pub(super) fn joined(row: Vec<u8>, timestamp: Timestamp) -> ValueRef {
+        ValueRef { home: Home::Joined(Rc::new(row)), timestamp }
     }
 
     /// When the version counts as written: its commit time, or for the reader's own undecided one the time it stands at.
@@ -43,6 +49,7 @@ impl Deref for ValueRef {
         match &self.home {
             Home::Memtable(memtable, place) => memtable.entry(*place).value.unwrap_or_default(),
             Home::Block(block, span) => block.slice(span.start, span.end),
+            Home::Joined(row) => row,
         }
     }
 }
