@@ -17,10 +17,12 @@ pub mod access;
 pub mod certificates;
 mod check;
 pub mod client_tls;
+mod cpus;
 mod driver;
 mod machine;
 mod memory;
 mod parse;
+mod settings;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -41,238 +43,18 @@ use std::{
 pub use crate::base::password::Password;
 pub use crate::catalog::Defaults;
 pub use crate::env::IoBackend;
+pub use cpus::Cpus;
 pub use machine::{MEMORY_PER_CORE_BYTES_MIN, Machine};
-pub(crate) use parse::bytes as parse_bytes;
+#[doc(hidden)]
+pub use parse::bytes as parse_bytes;
+pub use settings::{SETTINGS, Setting};
 pub use sources::{load, load_some};
-
-/// One setting and its three names; the variable is the key in capitals (`DISTDB_PG_PORT`).
-pub struct Setting {
-    /// Its TOML key, `pg_port`.
-    pub key: &'static str,
-    /// Its flag without the dashes in front, `pg-port`.
-    pub flag: &'static str,
-    /// What stands for its value in `--help`.
-    pub value: &'static str,
-    /// What it means, for `--help`.
-    pub help: &'static str,
-    /// What it is when nobody says, in words.
-    pub default: &'static str,
-}
 
 /// The variable behind [`NodeConfig::encode_all`].
 const ENCODE_ALL: &str = "DISTDB_ENCODE_ALL";
 
 /// The variable behind [`NodeConfig::password`]. It is no setting, because others can read a command line.
 const PASSWORD: &str = "DISTDB_PASSWORD";
-
-/// Every setting of a node.
-pub const SETTINGS: &[Setting] = &[
-    Setting {
-        key: "node_id",
-        flag: "node-id",
-        value: "NAME",
-        help: "Name of this node, unique in its cluster; stored in the data directory",
-        default: "node1",
-    },
-    Setting {
-        key: "host",
-        flag: "host",
-        value: "ADDRESS",
-        help: "Address to listen on. A non-loopback address needs --certs-dir and serves other nodes and drivers only; see --listen for other clients",
-        default: "127.0.0.1",
-    },
-    Setting {
-        key: "port",
-        flag: "port",
-        value: "PORT",
-        help: "First UDP port for other nodes and drivers; core n uses PORT + n",
-        default: "5000",
-    },
-    Setting {
-        key: "pg_port",
-        flag: "pg-port",
-        value: "PORT",
-        help: "TCP port for PostgreSQL clients",
-        default: "5433",
-    },
-    Setting {
-        key: "socket_dir",
-        flag: "socket-dir",
-        value: "DIR",
-        help: "Directory for a Unix socket, which is faster than TCP for local PostgreSQL clients",
-        default: "none",
-    },
-    Setting {
-        key: "http_port",
-        flag: "http-port",
-        value: "PORT",
-        help: "TCP port for HTTP: /health, /ready, /metrics, /cluster",
-        default: "8000",
-    },
-    Setting {
-        key: "listen",
-        flag: "listen",
-        value: "ADDRESS",
-        help: "Address of the PostgreSQL and HTTP ports, such as 0.0.0.0 to serve other machines. Needs a password",
-        default: "loopback",
-    },
-    Setting {
-        key: "password_file",
-        flag: "password-file",
-        value: "FILE",
-        help: "File with the first password of the administrator distdb; or set DISTDB_PASSWORD. From then on every client authenticates",
-        default: "none",
-    },
-    Setting {
-        key: "tls_cert",
-        flag: "tls-cert",
-        value: "FILE",
-        help: "Certificate chain (PEM) of the PostgreSQL and HTTP ports; reloaded when it changes",
-        default: "self-signed, once a password is set",
-    },
-    Setting {
-        key: "tls_key",
-        flag: "tls-key",
-        value: "FILE",
-        help: "Private key (PEM) of --tls-cert",
-        default: "none",
-    },
-    Setting {
-        key: "tls_names",
-        flag: "tls-names",
-        value: "NAMES",
-        help: "Comma-separated further host names and addresses for the self-signed certificate",
-        default: "none",
-    },
-    Setting { key: "data_dir", flag: "data-dir", value: "DIR", help: "Data directory", default: "./data" },
-    Setting {
-        key: "wal_dir",
-        flag: "wal-dir",
-        value: "DIR",
-        help: "Directory for the write-ahead logs, to put them on another device",
-        default: "DATA_DIR/wal",
-    },
-    Setting {
-        key: "cores",
-        flag: "cores",
-        value: "NUMBER",
-        help: "Cores to use, one shard on each. After a restart with another number, rows move in the background",
-        default: "those of the data directory; for a new one, all this process may run on",
-    },
-    Setting {
-        key: "memory",
-        flag: "memory",
-        value: "SIZE",
-        help: "Memory budget of the node, such as 512MiB, 4GiB or 25%",
-        default: "half of the machine's, or of the cgroup's limit",
-    },
-    Setting {
-        key: "cache_size",
-        flag: "cache-size",
-        value: "SIZE",
-        help: "Block cache of the node, as a part of --memory; 0 turns it off",
-        default: "a third to a half of --memory",
-    },
-    Setting {
-        key: "io_backend",
-        flag: "io-backend",
-        value: "NAME",
-        help: "How files and sockets are reached: io-uring; portable, by epoll and threads; or auto, \
-               which is io-uring where the machine allows it",
-        default: "auto",
-    },
-    Setting {
-        key: "defaults",
-        flag: "defaults",
-        value: "NAME",
-        help: "Defaults of the databases, chosen at the first start: distdb; postgres, for READ COMMITTED, \
-               Unicode case rules and sequences that increase across nodes; or scalable, which is postgres with \
-               partitioning = 'auto' for new tables",
-        default: "as stored; at first distdb",
-    },
-    Setting {
-        key: "replication_factor",
-        flag: "replication-factor",
-        value: "NUMBER",
-        help: "Replicas of each partition in a new cluster, at most one per node",
-        default: "3",
-    },
-    Setting {
-        key: "reads",
-        flag: "reads",
-        value: "MODE",
-        help: "How leaders in a new cluster confirm a read: quorum, by a round of messages; or lease, \
-               which is faster but correct only if no machine's clock ever pauses",
-        default: "quorum",
-    },
-    Setting {
-        key: "max_transfer_rate",
-        flag: "max-transfer-rate",
-        value: "SIZE",
-        help: "Bytes per second at which this node sends partition snapshots",
-        default: "64MiB",
-    },
-    Setting {
-        key: "cluster_nodes",
-        flag: "cluster-nodes",
-        value: "NODES",
-        help: "Alternative to --join for a new cluster: a comma-separated list of node_id@host:port",
-        default: "this node",
-    },
-    Setting {
-        key: "join",
-        flag: "join",
-        value: "ADDRESSES",
-        help: "Comma-separated host:port list: all nodes of a new cluster, the same on each; or, with --token, some nodes \
-               of a running cluster. A single node that names only itself grows into a cluster. A member looks there for \
-               nodes that do not answer",
-        default: "none",
-    },
-    Setting {
-        key: "advertise",
-        flag: "advertise",
-        value: "HOST",
-        help: "Host name or address at which other nodes reach this one; needed with --host 0.0.0.0. \
-               They resolve a name again when the node does not answer",
-        default: "--host",
-    },
-    Setting {
-        key: "zone",
-        flag: "zone",
-        value: "NAME",
-        help: "Availability zone or rack of this node. The replicas of a partition go to different zones; \
-               it takes three to survive the loss of one",
-        default: "none",
-    },
-    Setting {
-        key: "token",
-        flag: "token",
-        value: "TOKEN",
-        help: "Join token from `distdb token create`",
-        default: "none",
-    },
-    Setting {
-        key: "replace_after",
-        flag: "replace-after",
-        value: "DURATION",
-        help: "Time (300, 5m, 1h) after which an unreachable node's replicas are rebuilt on other nodes, if there are enough",
-        default: "300",
-    },
-    Setting {
-        key: "certs_dir",
-        flag: "certs-dir",
-        value: "DIR",
-        help: "Directory of the certificates that authenticate the nodes of a cluster; see `distdb cert`",
-        default: "none",
-    },
-    Setting {
-        key: "log",
-        flag: "log",
-        value: "FILTER",
-        help: "Log level: error, warn, info, debug, trace or off; or a filter such as info,distdb::storage=debug",
-        default: "info",
-    },
-];
 
 /// Expands a leading `~` as a shell does: no shell sees a path in a file, a variable or `--flag=~/path`.
 pub(crate) fn expand_home(path: PathBuf) -> Result<PathBuf> {
@@ -339,6 +121,8 @@ pub struct NodeConfig {
     pub cores: usize,
     /// `cores` was chosen, even if it equals the default. Only a chosen number changes the shards of an existing data folder.
     pub cores_are_explicit: bool,
+    /// The CPUs that the shards are pinned to. A new node gets a shard for each CPU of a list, unless `cores` was chosen.
+    pub cpus: Cpus,
     /// Budget of the whole node.
     pub memory_bytes: u64,
     /// The block cache of the whole node, a part of `memory_bytes`; 0 turns it off. `None`: a third to a half of the budget.
@@ -467,7 +251,8 @@ impl NodeConfig {
 
     /// Whether `cores` was chosen, and not merely taken from the machine.
     pub(crate) fn has_chosen_cores(&self) -> bool {
-        self.cores_are_explicit || self.cores != Machine::read().default_cores()
+        let machine = Machine::read();
+        self.cores_are_explicit || ![machine.default_cores(), self.cpus.default_cores(&machine)].contains(&self.cores)
     }
 
     /// These settings for an existing data folder that has so many cores. A default memory budget follows them.
@@ -566,6 +351,7 @@ impl Default for NodeConfig {
             wal_dir: None,
             cores: machine.default_cores(),
             cores_are_explicit: false,
+            cpus: Cpus::Auto,
             memory_bytes: machine.memory_for(machine.default_cores()),
             cache_bytes: None,
             io_backend: IoBackend::Auto,

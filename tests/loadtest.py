@@ -199,9 +199,9 @@ def test_one_load_serves_many_runs_on_every_target(bench: Bench) -> None:
     assert not list((bench.folder / "embedded").iterdir())
 
 
-def test_counters_the_bank_and_aggregates_on_every_target(bench: Bench) -> None:
+def test_counters_the_bank_the_queue_and_aggregates_on_every_target(bench: Bench) -> None:
     for url in bench.targets:
-        for workload in ["counter"] if url in bench.etcd else ["counter", "bank", "scan-aggregate"]:
+        for workload in ["counter"] if url in bench.etcd else ["counter", "bank", "queue", "scan-aggregate"]:
             bench.report(f"{workload} {url} --rows 50 --keep")
             bench.report(f"run {workload} {url} {'--read-ratio 0.5' if workload == 'counter' else ''}")
             bench.run(f"clean {workload} {url}")
@@ -209,7 +209,7 @@ def test_counters_the_bank_and_aggregates_on_every_target(bench: Bench) -> None:
 
 def test_read_ratio_batch_and_pipeline(bench: Bench) -> None:
     for url in bench.targets:
-        flags = f"--rows 50 --read-ratio 50% --batch 4 --pipeline {1 if url == bench.node.http else 3}"
+        flags = f"--rows 500 --read-ratio 50% --batch 4 --pipeline {1 if url == bench.node.http else 3}"
         for workload, write in [("kv-get", "update"), ("ycsb-c", "update"), ("insert", "insert")]:
             report = bench.report(f"{workload} {url} {flags}")
             assert kinds(report) == {"read", write}
@@ -304,6 +304,55 @@ def test_another_embedded_node_is_left_alone(bench: Bench) -> None:
     for command in ["insert", "load insert", "clean insert"]:
         assert "give another folder" in bench.run(f"{command} embedded:other", 1)
     assert [path.name for path in (bench.folder / "other").iterdir()] == ["node"]
+
+
+def test_embedded_clients_run_on_the_cores_that_the_flags_set(bench: Bench) -> None:
+    cpu = max(os.sched_getaffinity(0))
+    url = f"embedded:sized --memory 256MiB --cpus {cpu}"
+    bench.run(f"load ycsb-a {url} --rows 100 --cores 2")
+    assert "loaded with --cores 2" in bench.run(f"run ycsb-a {url} --cores 1", 1)
+    assert "memory" in bench.run("ycsb-a embedded:sized --memory 1k", 1)
+    assert "lower --batch" in bench.run(f"run ycsb-a {url} --batch 100", 1)
+    # A shard refuses a key of another core, which would be an error in the report.
+    for _ in range(10):
+        servers = bench.report(f"run ycsb-a {url} --rate 200")["targets"][0]["usage"]["servers"]
+        if servers and len(servers[0]["by_core"]) == 2:
+            break
+    assert [(server["cores"], server["memory_bytes"]) for server in servers] == [(2, 256 << 20)]
+    assert [(core["core"], core["cpu"]) for core in servers[0]["by_core"]] == [(0, cpu), (1, cpu)]
+    bench.run(f"clean ycsb-a {url}")
+
+
+def test_a_queue_notices_a_job_that_another_client_took(bench: Bench) -> None:
+    bench.report(f"queue {' '.join(node.pg for node in bench.cluster)} --rows 20")
+    with bench.running(f"queue {bench.node.pg}") as run:
+        newest = "SELECT max(id) FROM loadtest_jobs"
+        wait_until(lambda: bench.node.sql(f"DELETE FROM loadtest_jobs WHERE id = ({newest}) RETURNING id"))
+        assert "1 lost" in run.interrupt(3)
+    bench.run(f"clean queue {bench.node.pg}")
+
+
+def test_replacing_loaded_data_is_announced(bench: Bench) -> None:
+    bench.run(f"load ycsb-b {bench.node.pg} --rows 50")
+    insert = f"insert {bench.node.pg} {SHORT}"
+    assert 'replacing the data set "rows", which was loaded with --rows 50' in bench.run(insert)
+    assert "replacing" not in bench.run(insert)
+
+
+def test_reports_name_the_replication_of_the_table(bench: Bench) -> None:
+    node = bench.cluster[0]
+    for url in [node.pg, node.http, node.driver]:
+        settings = bench.report(f"kv-get {url} --rows 20")["settings"]
+        assert (settings["replication"], settings["replication_factor"]) == ("raft", "3"), settings
+    settings = bench.report(f"insert {node.pg} --replication multi --read-quorum all")["settings"]
+    assert (settings["replication"], settings["conflict"], settings["read_quorum"]) == ("multi", "lww", "all")
+
+
+def test_a_pause_between_requests_is_no_outage(bench: Bench) -> None:
+    run = f"point-select {bench.node.pg} --rows 20 --rate 1 --operations 3"
+    target = saved(bench, run)["targets"][0]
+    slowest_s = target["latencies"][0]["response"]["max"] / 1000
+    assert target["unavailable"]["longest_s"] <= slowest_s * 1.01, target["unavailable"]
 
 
 def test_generators_start_at_once(bench: Bench) -> None:

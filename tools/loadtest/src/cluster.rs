@@ -5,7 +5,7 @@
 
 use crate::{
     operation::{Failure, Operation},
-    target::Target,
+    target::{Target, embedded::NodeFlags},
     tpcc::{Customer, District, Transaction},
     workload::{Plan, Tables},
 };
@@ -38,8 +38,8 @@ impl Cluster {
     }
 
     /// Understands what [`Target::parse`] does; an engine in this process stands alone.
-    pub fn parse(urls: &[String]) -> Result<Cluster, String> {
-        let targets: Vec<Target> = urls.iter().map(|url| Target::parse(url)).collect::<Result<_, _>>()?;
+    pub fn parse(urls: &[String], node: &NodeFlags) -> Result<Cluster, String> {
+        let targets: Vec<Target> = urls.iter().map(|url| Target::parse(url, node)).collect::<Result<_, _>>()?;
         if targets.len() > 1 && targets.iter().any(|target| matches!(target, Target::Embedded(_))) {
             return Err("embedded: a node in this process has no others beside it".into());
         }
@@ -113,7 +113,7 @@ pub async fn probe(target: &Target, plan: &Arc<Plan>) -> Result<(), Failure> {
             let (district, customer) = (District { warehouse: 1, number: 1 }, Customer::Id(1));
             Some(Operation::Tpcc(Transaction::OrderStatus { district, customer }))
         }
-        Tables::Rows | Tables::Counters => Some(Operation::Scan { from: 0, rows: 1 }),
+        Tables::Rows | Tables::Counters | Tables::Jobs => Some(Operation::Scan { from: 0, rows: 1 }),
         Tables::Bank => Some(Operation::Accounts { from: 0, rows: 1 }),
         Tables::Facts => None,
     };

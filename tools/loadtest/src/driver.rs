@@ -8,7 +8,11 @@
 //! With several nodes each client has a home among them, and goes elsewhere while that one fails. With `--pipeline`
 //! a client is several tasks on one connection, each with one request in flight.
 //!
+//! The clients of an embedded node's rows run on its cores ([`local`]).
+//!
 //! Start at [`run`].
+
+mod local;
 
 use crate::{
     cluster::Cluster,
@@ -20,6 +24,7 @@ use crate::{
     usage::{Meter, Usage},
     workload::Plan,
 };
+use futures_util::FutureExt;
 use rand::{SeedableRng, rngs::SmallRng};
 use std::{
     pin::{Pin, pin},
@@ -29,7 +34,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tokio::time::Sleep;
+use tokio::{task::JoinHandle, time::Sleep};
 
 /// A request this near to its time is sent at once: timers are no finer.
 const TIMER_GRAIN: Duration = Duration::from_millis(1);
@@ -97,6 +102,17 @@ impl Connection {
 /// The newest connection of a client, from which its tasks take theirs.
 type Slot = tokio::sync::Mutex<Option<Connection>>;
 
+/// One task of a client, or all those of a core.
+type Clients = JoinHandle<Result<(), Failure>>;
+
+/// Where and when a request ran.
+struct Request {
+    task: usize,
+    node: usize,
+    intended: Instant,
+    start: Instant,
+}
+
 /// What the clients share.
 struct Shared {
     plan: Arc<Plan>,
@@ -125,10 +141,13 @@ impl Shared {
     }
 
     /// Waits for the next request's time and returns it; None when the run is over.
-    async fn pace(&self) -> Option<Instant> {
+    async fn pace<F: Future<Output = ()>>(&self, sleep: impl Fn(Duration) -> F) -> Option<Instant> {
         let now = Instant::now();
         if self.stopped_at(now) {
             return None;
+        }
+        if self.options.operations.is_none() && self.options.rate.is_none() {
+            return Some(now);
         }
         let ticket = self.ticket.fetch_add(1, Ordering::Relaxed);
         if self.options.operations.is_some_and(|operations| ticket >= operations) {
@@ -137,13 +156,54 @@ impl Shared {
         let Some(rate) = self.options.rate else { return Some(now) };
         let intended = self.begin + Duration::from_secs_f64(ticket as f64 / rate);
         while let Some(wait) = intended.checked_duration_since(Instant::now() + TIMER_GRAIN) {
+            let left = self
+                .options
+                .duration
+                .map_or(wait, |it| (self.options.warm_up + it).saturating_sub(self.begin.elapsed()));
             // Short naps, so that Ctrl-C is heard at low rates.
-            tokio::time::sleep(wait.min(Duration::from_millis(200))).await;
+            sleep(wait.min(left).min(Duration::from_millis(200))).await;
             if self.stopped() {
                 return None;
             }
         }
         Some(intended)
+    }
+
+    fn random_source(&self, task: usize) -> SmallRng {
+        let stream = (u64::from(self.plan.part().0 - 1) << 32) | task as u64;
+        SmallRng::seed_from_u64(mix(self.options.seed) ^ mix(stream))
+    }
+
+    /// Whether a request gets another try after so many. If so, that is counted.
+    fn grant_retry(&self, failure: &Failure, tried: u32) -> bool {
+        let is_granted = failure.retry && tried < self.options.tries_max && !failure.reconnect;
+        self.statistics.retries.fetch_add(u64::from(is_granted), Ordering::Relaxed);
+        is_granted
+    }
+
+    /// Counts and checks a request that has just ended.
+    fn record(&self, request: Request, operation: &Operation, result: &Result<Answer, Failure>) {
+        let (Request { task, node, intended, start }, end) = (request, Instant::now());
+        if writes(operation) {
+            note(&self.ledger, operation, result, self.nanos_at(start), self.nanos_at(end));
+        }
+        if let (Operation::Tpcc(transaction), Some(tpcc)) = (operation, &self.plan.tpcc) {
+            tpcc.note(transaction, result);
+        }
+        match result {
+            Ok(answer) => {
+                self.statistics.record_answer(node, task, end);
+                self.statistics.record(operation.kind(), end - start, end - intended.min(start), answer.rows());
+                if let Err(what) = self.plan.check(operation, answer) {
+                    self.note_wrong(what);
+                }
+            }
+            Err(failure) => {
+                self.statistics.outages_with(node).iter().for_each(|it| it.failed(task));
+                self.statistics.record_failed_kind(operation.kind());
+                self.statistics.record_failure(node, failure, failure.effect == Effect::Unknown && writes(operation));
+            }
+        }
     }
 
     fn note_wrong(&self, what: String) {
@@ -163,14 +223,15 @@ pub async fn run(
     stop: &Arc<AtomicBool>,
     watch: &mut dyn FnMut(&Interval, &Statistics),
 ) -> Result<Outcomes, Failure> {
-    let slots = connect(plan, cluster, options.clients).await?;
+    let (cores, tasks) = (cluster.target(0).client_cores(plan).await?, options.clients * plan.pipeline);
+    let slots = if cores.is_empty() { connect(plan, cluster, options.clients).await? } else { Vec::new() };
     let begin = Instant::now();
     let meter = Meter::start(cluster, begin + options.warm_up, options.measures_cpu);
     let shared = Arc::new(Shared {
         plan: plan.clone(),
         cluster: cluster.clone(),
         options: options.clone(),
-        statistics: Statistics::new(cluster.len(), begin, options.warm_up, options.outage),
+        statistics: Statistics::new(cluster.len(), tasks, begin, options.warm_up, options.outage),
         ledger: Ledger::new(plan.replication.ordering_margin()),
         stop: stop.clone(),
         begin,
@@ -180,8 +241,10 @@ pub async fn run(
     if options.warm_up.is_zero() {
         shared.statistics.begin_measuring();
     }
-    let tasks = slots.iter().cycle().take(options.clients * plan.pipeline).enumerate();
-    let clients: Vec<_> = tasks.map(|(task, slot)| tokio::spawn(client(shared.clone(), task, slot.clone()))).collect();
+    let mut clients = local::start(&shared, cores);
+    for (task, slot) in slots.iter().cycle().take(tasks).enumerate() {
+        clients.push(tokio::spawn(client(shared.clone(), task, slot.clone()).map(Ok)));
+    }
     let watchers: Vec<_> = (0..cluster.len())
         .map(|node| {
             let (cluster, plan) = (cluster.clone(), plan.clone());
@@ -189,11 +252,9 @@ pub async fn run(
         })
         .collect();
     let (series, elapsed) = observe(&shared, &clients, watch).await;
-    watchers.iter().for_each(tokio::task::JoinHandle::abort);
+    watchers.iter().for_each(JoinHandle::abort);
     for client in clients {
-        if let Err(panic) = client.await {
-            return Err(Failure::new("panic", panic.to_string()));
-        }
+        client.await.map_err(|panic| Failure::new("panic", panic.to_string()))??;
     }
     let interrupted = stop.load(Ordering::Relaxed);
     let end = options.duration.map_or_else(Instant::now, |duration| begin + options.warm_up + duration);
@@ -233,7 +294,7 @@ async fn connect(plan: &Arc<Plan>, cluster: &Cluster, clients: usize) -> Result<
 /// Takes an interval from time to time until all clients have ended; returns them and the measured time.
 async fn observe(
     shared: &Arc<Shared>,
-    clients: &[tokio::task::JoinHandle<()>],
+    clients: &[Clients],
     watch: &mut dyn FnMut(&Interval, &Statistics),
 ) -> (Vec<Interval>, Duration) {
     let tick = match shared.options.duration {
@@ -241,7 +302,7 @@ async fn observe(
         _ => Duration::from_millis(250),
     };
     let warm_up = shared.options.warm_up;
-    let mut series = Vec::new();
+    let (mut series, mut length) = (Vec::<Interval>::new(), tick);
     let mut last = (0, 0);
     let (mut began, mut before) = (shared.begin, shared.begin);
     let mut measuring = false;
@@ -250,14 +311,22 @@ async fn observe(
             (measuring, began) = (true, Instant::now());
             shared.statistics.begin_measuring();
         }
-        let ended = clients.iter().all(tokio::task::JoinHandle::is_finished);
+        let ended = clients.iter().all(JoinHandle::is_finished);
         let now = Instant::now();
         if ended || now - before >= tick {
             let at_s = (now - shared.begin).as_secs_f64() - warm_up.as_secs_f64();
             let interval = shared.statistics.take_interval(at_s, now - before, &mut last);
-            watch(&interval, &shared.statistics);
-            series.push(interval);
-            before = now;
+            match series.last_mut() {
+                // The few requests that end a run would look like a collapse.
+                Some(previous) if now - before < tick / 2 && previous.at_s > 0.0 => {
+                    previous.join(length.as_secs_f64(), &interval)
+                }
+                _ => {
+                    watch(&interval, &shared.statistics);
+                    series.push(interval);
+                }
+            }
+            (length, before) = (now - before, now);
         }
         if ended {
             let elapsed = if measuring { now - began } else { Duration::ZERO };
@@ -269,13 +338,13 @@ async fn observe(
 
 /// One task of a client.
 async fn client(shared: Arc<Shared>, task: usize, slot: Arc<Slot>) {
-    let stream = (u64::from(shared.plan.part().0 - 1) << 32) | task as u64;
-    let mut rng = SmallRng::seed_from_u64(mix(shared.options.seed) ^ mix(stream));
+    let mut rng = shared.random_source(task);
     let number = task % shared.options.clients;
     let (mut session, mut failures) = (None::<Connection>, 0);
     let mut timer = pin!(tokio::time::sleep(shared.options.timeout));
-    while let Some(intended) = shared.pace().await {
+    while let Some(intended) = shared.pace(tokio::time::sleep).await {
         let home = number % shared.cluster.len();
+        shared.statistics.outages_with(home).iter().for_each(|it| it.due(task, intended));
         if session.as_ref().is_none_or(|it| it.node != shared.cluster.seat(home)) {
             session = take_connection(&shared, home, &slot).await;
         }
@@ -283,36 +352,17 @@ async fn client(shared: Arc<Shared>, task: usize, slot: Arc<Slot>) {
         let Some(operation) = shared.plan.next(&mut rng, number) else { return };
         shared.statistics.record_sent();
         let start = Instant::now();
-        let result = attempt(&shared, connected, &operation, timer.as_mut(), start).await;
-        let end = Instant::now();
-        note(&shared.ledger, &operation, &result, shared.nanos_at(start), shared.nanos_at(end));
-        if let (Operation::Tpcc(transaction), Some(tpcc)) = (&operation, &shared.plan.tpcc) {
-            tpcc.note(transaction, &result);
+        if *node != home {
+            shared.statistics.nodes[home].outages.failed(task);
+            shared.statistics.nodes[*node].outages.due(task, start);
         }
-        match result {
-            Ok(answer) => {
-                failures = 0;
-                let response = end - intended.min(start);
-                shared.statistics.record_answer(*node, end);
-                shared.statistics.record(operation.kind(), end - start, response, answer.rows());
-                if let Err(what) = shared.plan.check(&operation, &answer) {
-                    shared.note_wrong(what);
-                }
-            }
-            Err(failure) => {
-                failures += 1;
-                shared.statistics.record_failed_kind(operation.kind());
-                shared.statistics.record_failure(
-                    *node,
-                    &failure,
-                    failure.effect == Effect::Unknown && writes(&operation),
-                );
-                if failure.reconnect || failures >= FAILURES_MAX {
-                    shared.cluster.avoid(*node);
-                    slot.lock().await.take_if(|newest| newest.opened == *opened);
-                    (session, failures) = (None, 0);
-                }
-            }
+        let result = attempt(&shared, connected, &operation, timer.as_mut(), start).await;
+        shared.record(Request { task, node: *node, intended, start }, &operation, &result);
+        failures = if result.is_ok() { 0 } else { failures + 1 };
+        if result.is_err_and(|failure| failure.reconnect) || failures >= FAILURES_MAX {
+            shared.cluster.avoid(*node);
+            slot.lock().await.take_if(|newest| newest.opened == *opened);
+            (session, failures) = (None, 0);
         }
     }
 }
@@ -334,9 +384,7 @@ async fn attempt(
             failure = expiry(timer.as_mut(), began, shared.options.timeout) => Err(failure),
         };
         match result {
-            Err(failure) if failure.retry && tried < shared.options.tries_max && !failure.reconnect => {
-                shared.statistics.retries.fetch_add(1, Ordering::Relaxed);
-            }
+            Err(failure) if shared.grant_retry(&failure, tried) => {}
             result => return result,
         }
     }
@@ -405,6 +453,10 @@ fn note(ledger: &Ledger, operation: &Operation, result: &Result<Answer, Failure>
         Operation::WriteBatch { ids, version } => {
             ids.iter().for_each(|id| ledger.note_update(*id, *version, start_ns, end_ns, outcome));
         }
+        Operation::Claim => match result {
+            Ok(Answer::Rows(jobs)) => ledger.claims().taken.extend(jobs.iter().map(|job| job.id)),
+            _ => ledger.claims().unknown += u64::from(outcome == Outcome::Unknown),
+        },
         Operation::Increment { id } => ledger.note_increment(*id, outcome),
         Operation::Load { from, to } => ledger.note_load(*from, *to, outcome),
         Operation::Transfer { id, source, destination, amount } => {

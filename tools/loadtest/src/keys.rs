@@ -6,7 +6,7 @@
 use crate::content::mix;
 use rand::Rng;
 use rand_distr::{Distribution as _, Zipf};
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 /// The bits of a row number or version below the number of the run.
 const RUN_SHIFT: u32 = 40;
@@ -61,6 +61,40 @@ impl Chooser {
             Distribution::Zipfian => mix(rank(rng)) % rows,
             Distribution::Latest => rows - 1 - rank(rng).min(rows - 1),
         }
+    }
+}
+
+/// The rows that a client may touch: those of its generator, or of its core.
+pub trait RowSource {
+    fn chooser(&self) -> &Chooser;
+
+    /// The number of rows to choose from: the loaded ones, and for `ycsb-d` also those that the run has added.
+    fn choices(&self) -> u64;
+
+    /// Rises with `choice`.
+    fn id_of_choice(&self, choice: u64) -> u64;
+
+    /// Reserves the number of a new row.
+    fn new_id(&self) -> u64;
+
+    fn new_ids(&self, count: u64) -> Vec<u64> {
+        (0..count).map(|_| self.new_id()).collect()
+    }
+
+    fn choose(&self, rng: &mut impl Rng) -> u64 {
+        self.id_of_choice(self.chooser().choose(rng, self.choices()))
+    }
+
+    fn choose_batch(&self, rng: &mut impl Rng, count: u64) -> Vec<u64> {
+        let (choices, mut chosen) = (self.choices(), BTreeSet::new());
+        for _ in 0..count.min(choices) {
+            // Drawing from the same distribution again might never end: a skewed one does not reach every row.
+            let mut choice = self.chooser().choose(rng, choices);
+            while !chosen.insert(choice) {
+                choice = rng.random_range(0..choices);
+            }
+        }
+        chosen.into_iter().map(|choice| self.id_of_choice(choice)).collect()
     }
 }
 

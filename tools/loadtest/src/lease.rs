@@ -44,6 +44,8 @@ pub struct Lease {
     token: u64,
     /// Counts the failed attempts, and so selects the node to ask.
     node: AtomicUsize,
+    /// The data that was loaded when the lease was granted.
+    pub found: Option<Manifest>,
 }
 
 /// What a waiting tester has seen of each holder: its renewals, for how many reads they have been the same, and whether they rose.
@@ -74,8 +76,13 @@ impl Lease {
         say: &dyn Fn(&str),
     ) -> Result<(Lease, Holder, State), Failure> {
         let (token, wanted) = (rand::random(), Manifest::of(plan));
-        let lease =
-            Lease { cluster: cluster.clone(), register: register::name(plan.data_set()), token, node: 0.into() };
+        let lease = Lease {
+            cluster: cluster.clone(),
+            register: register::name(plan.data_set()),
+            token,
+            node: 0.into(),
+            found: None,
+        };
         let new = Holder {
             token,
             process: Process::current(),
@@ -92,7 +99,7 @@ impl Lease {
                 |other: &Holder| new.process.sees_running(&other.process).or_else(|| sightings.is_alive(other));
             let admit = |state: &mut State| {
                 if state.holder(token).is_some() {
-                    return Ok(());
+                    return Ok(None);
                 }
                 let mut next = state.clone();
                 next.holders.retain(|other| is_alive(other) != Some(false));
@@ -102,11 +109,14 @@ impl Lease {
                 next.data
                     .tables
                     .extend(matches!(intent, Intent::Load | Intent::LoadAndRun).then(|| plan.written_table().into()));
-                next.admit(&Holder { quorums, ..new.clone() }, intent, &wanted).map(|()| *state = next)
+                next.admit(&Holder { quorums, ..new.clone() }, intent, &wanted)?;
+                Ok(std::mem::replace(state, next).data.manifest)
             };
             let (admission, mut state) = lease.update(admit).await?;
             let reason = match admission {
-                Ok(()) => return Ok((lease, state.holder(token).ok_or_else(lost)?.clone(), state)),
+                Ok(found) => {
+                    return Ok((Lease { found, ..lease }, state.holder(token).ok_or_else(lost)?.clone(), state));
+                }
                 Err(Denial::Unfit(message)) => return Err(Failure::new("data", message)),
                 Err(Denial::Wait) => "waiting for another generator to prepare the tables",
                 Err(Denial::Conflict(others, advice)) => match others.iter().find(|it| is_alive(it) == Some(true)) {

@@ -44,6 +44,14 @@ pub struct Increments {
     pub unknown: u64,
 }
 
+/// What a run has taken from the queue.
+#[derive(Default)]
+pub struct Claims {
+    pub taken: Vec<u64>,
+    /// Claims without an answer. Each may have taken one job.
+    pub unknown: u64,
+}
+
 const SHARDS: usize = 64;
 
 /// Notes of one run.
@@ -53,6 +61,7 @@ pub struct Ledger {
     loads: Mutex<Vec<(u64, u64, Outcome)>>,
     transfers: Mutex<Vec<(Transfer, Outcome)>>,
     increments: Vec<Mutex<HashMap<u64, Increments>>>,
+    claims: Mutex<Claims>,
     /// A write replaces only those that ended this long before it began.
     margin_ns: u64,
 }
@@ -64,10 +73,15 @@ impl Ledger {
             updates: (0..SHARDS).map(|_| Mutex::default()).collect(),
             inserts: (0..SHARDS).map(|_| Mutex::default()).collect(),
             loads: Mutex::default(),
+            claims: Mutex::default(),
             transfers: Mutex::default(),
             increments: (0..SHARDS).map(|_| Mutex::default()).collect(),
             margin_ns: margin.as_nanos() as u64,
         }
+    }
+
+    pub fn claims(&self) -> MutexGuard<'_, Claims> {
+        lock(&self.claims)
     }
 
     pub fn note_increment(&self, id: u64, outcome: Outcome) {

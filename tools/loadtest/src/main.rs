@@ -24,6 +24,7 @@ mod runner;
 mod script;
 mod search;
 mod statistics;
+mod tally;
 mod target;
 #[cfg(test)]
 mod tests;

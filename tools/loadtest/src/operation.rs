@@ -46,6 +46,8 @@ pub enum Operation {
         from: u64,
         to: u64,
     },
+    /// Deletes and returns the oldest job that no other client has locked.
+    Claim,
     /// Groups the whole table of facts.
     Aggregate,
     /// Moves money between two accounts and notes it, in one transaction.
@@ -79,6 +81,7 @@ pub enum Kind {
     Update,
     ReadModifyWrite,
     Increment,
+    Claim,
     Scan,
     Load,
     Aggregate,
@@ -100,6 +103,7 @@ impl Kind {
             Kind::Insert => "insert",
             Kind::Update => "update",
             Kind::ReadModifyWrite => "read-modify-write",
+            Kind::Claim => "claim",
             Kind::Scan => "scan",
             Kind::Load => "load",
             Kind::Aggregate => "aggregate",
@@ -129,6 +133,7 @@ impl Operation {
             Operation::Aggregate => Kind::Aggregate,
             Operation::Transfer { .. } => Kind::Transfer,
             Operation::Sum => Kind::Sum,
+            Operation::Claim => Kind::Claim,
             Operation::Tpcc(transaction) => transaction.kind(),
             Operation::Script(call) => Kind::Script(call.script),
         }

@@ -6,6 +6,7 @@ use crate::{
     report::{output::Output, sweep::Step},
     script,
     statistics::HISTOGRAMS_S_MAX,
+    target::embedded::NodeFlags,
     units,
     workload::{Workload, flags::Flags},
 };
@@ -26,7 +27,7 @@ Examples:
   loadtest kv-put 'distdb://127.0.0.1:5000?certs=demo/certs' --replication multi --write-quorum one
   loadtest bank 'postgresql://distdb@db1.example:5433/distdb?sslrootcert=server.crt'
   loadtest kv-get 'https://distdb@db1.example:8000?sslrootcert=server.crt'
-  loadtest point-select embedded:/tmp/node
+  loadtest point-select embedded:/tmp/node --cores 2 --memory 1GiB             shard-local calls
   loadtest insert postgresql://postgres@127.0.0.1:5433/distdb --compare postgresql://postgres@127.0.0.1:5432/postgres
 
 Without a command, the tester loads, runs and cleans. To load once and run many times:
@@ -162,7 +163,7 @@ pub struct Options {
     /// Time after which an answer counts as unknown
     #[arg(long, help_heading = MEASUREMENT, default_value_t = 30.0, value_parser = units::seconds)]
     timeout: f64,
-    /// Time without any answer that counts as an outage
+    /// Time with a request due and no answer that counts as an outage
     #[arg(long, help_heading = MEASUREMENT, default_value_t = 0.25, value_parser = units::seconds)]
     outage: f64,
     /// Do not ask for CPU times, which would disturb a count of the server's instructions
@@ -172,6 +173,8 @@ pub struct Options {
     pub flags: Flags,
     #[command(flatten)]
     pub scripts: script::Flags,
+    #[command(flatten)]
+    pub node: NodeFlags,
     #[command(flatten)]
     pub output: Output,
 }
@@ -192,7 +195,12 @@ impl Options {
         let (is_bulk, is_search) = (*workload == Workload::BulkLoad, self.max_p99.is_some());
         let asks_for_figures =
             self.is_sweep() || !self.rate.is_empty() || self.operations.is_some() || self.output != Output::default();
+        let has_embedded = target.iter().chain(&self.compare).any(|url| url.starts_with("embedded:"));
         let conflicts = [
+            (
+                !has_embedded && self.node != NodeFlags::default(),
+                "--cores, --memory and --cpus are for an embedded: target",
+            ),
             (is_bulk && self.operations.is_some(), "bulk-load runs until --rows are loaded, and takes no --operations"),
             (
                 *workload != Workload::Script && self.scripts != script::Flags::default(),
@@ -293,6 +301,7 @@ mod tests {
             "--write-quorum 1",
             "--replication raft --sync-followers 1",
             "-f a",
+            "--cores 1",
             "-c 1,2 --rate 1,2",
             "-c 1,2 --max-p99 1ms",
         ] {

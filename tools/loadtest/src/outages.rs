@@ -1,8 +1,9 @@
-//! Times without an answer: of each node, and of all together.
+//! Times in which a request was due and none was answered: of each node, and of all together.
 //!
-//! Every answer moves a clock. An answer that comes later than [`Outages::least`] after the one before it ends a window in
-//! which nobody was served.
+//! Each task notes since when it has been waiting. Only an answer after a long pause reads these notes, so busy threads share
+//! almost no writes.
 
+use crate::tally::Padded;
 use serde::{Deserialize, Serialize};
 use std::{
     sync::{
@@ -14,6 +15,9 @@ use std::{
 
 /// Windows that are kept; all are counted.
 const WINDOWS_MAX: usize = 10_000;
+const NEVER: u64 = u64::MAX;
+/// The time of the last answer may lag by the shortest outage divided by this.
+const PRECISION: u64 = 256;
 
 /// A time in which no request was answered, in seconds since the measurement began (negative while warming up).
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -43,49 +47,83 @@ impl Unavailability {
     }
 }
 
-/// Sees answers, and notes where there were none.
+/// Sees requests and answers. Its times are nanoseconds since `begin`.
 pub struct Outages {
     begin: Instant,
     warm_up_s: f64,
-    /// Shorter pauses are none.
-    least: Duration,
-    /// When the last answer came, in nanoseconds since `begin`.
+    /// Shorter pauses are no outage.
+    least_ns: u64,
+    /// When the last answer came.
     last_ns: AtomicU64,
+    /// When the request of each task was due.
+    due_ns: Vec<Padded<AtomicU64>>,
+    /// When the first request was due that has failed since the last answer.
+    failed_ns: AtomicU64,
     found: Mutex<Unavailability>,
 }
 
 impl Outages {
-    pub fn new(begin: Instant, warm_up: Duration, least: Duration) -> Outages {
-        let (last_ns, found) = (AtomicU64::new(0), Mutex::default());
-        Outages { begin, warm_up_s: warm_up.as_secs_f64(), least, last_ns, found }
-    }
-
-    /// A request was answered at this time.
-    pub fn answered(&self, at: Instant) {
-        let now_ns = at.saturating_duration_since(self.begin).as_nanos() as u64;
-        let last_ns = self.last_ns.fetch_max(now_ns, Ordering::Relaxed);
-        if let Some(window) = self.window(last_ns, now_ns) {
-            self.found.lock().unwrap_or_else(PoisonError::into_inner).add(window);
+    pub fn new(tasks: usize, begin: Instant, warm_up: Duration, least: Duration) -> Outages {
+        Outages {
+            begin,
+            warm_up_s: warm_up.as_secs_f64(),
+            least_ns: u64::try_from(least.as_nanos()).unwrap_or(NEVER).max(1),
+            last_ns: AtomicU64::new(0),
+            due_ns: (0..tasks).map(|_| Padded(AtomicU64::new(NEVER))).collect(),
+            failed_ns: AtomicU64::new(NEVER),
+            found: Mutex::default(),
         }
     }
 
-    fn window(&self, from_ns: u64, to_ns: u64) -> Option<Window> {
-        let second = |ns: u64| ns as f64 / 1e9 - self.warm_up_s;
-        let long = Duration::from_nanos(to_ns.saturating_sub(from_ns)) >= self.least;
-        long.then(|| Window { from_s: second(from_ns), to_s: second(to_ns) })
+    fn nanos_at(&self, time: Instant) -> u64 {
+        time.saturating_duration_since(self.begin).as_nanos() as u64
     }
 
-    /// Whether nothing has been answered for so long that it counts.
+    /// The task waits for an answer from this time on.
+    pub fn due(&self, task: usize, at: Instant) {
+        self.due_ns[task].0.store(self.nanos_at(at), Ordering::Relaxed);
+    }
+
+    /// The task's request gets no answer, so it counts as due until another one does.
+    pub fn failed(&self, task: usize) {
+        self.failed_ns.fetch_min(self.due_ns[task].0.swap(NEVER, Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    pub fn answered(&self, task: usize, at: Instant) {
+        let now_ns = self.nanos_at(at);
+        let pause_ns = now_ns.saturating_sub(self.last_ns.load(Ordering::Acquire));
+        if pause_ns > self.least_ns / PRECISION {
+            // Of the answers that end an outage together, only the first records it.
+            let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(window) = self.open_window(now_ns) {
+                found.add(window);
+            }
+            self.last_ns.fetch_max(now_ns, Ordering::Release);
+        }
+        if self.failed_ns.load(Ordering::Relaxed) != NEVER {
+            self.failed_ns.store(NEVER, Ordering::Relaxed);
+        }
+        self.due_ns[task].0.store(NEVER, Ordering::Relaxed);
+    }
+
+    fn open_window(&self, now_ns: u64) -> Option<Window> {
+        let is_long_ago = |ns: &u64| now_ns.saturating_sub(*ns) >= self.least_ns;
+        let last_ns = Some(self.last_ns.load(Ordering::Relaxed)).filter(is_long_ago)?;
+        let waits = self.due_ns.iter().map(|it| &it.0).chain([&self.failed_ns]);
+        let due_ns = waits.map(|it| it.load(Ordering::Relaxed)).min().filter(is_long_ago)?;
+        let second = |ns: u64| ns as f64 / 1e9 - self.warm_up_s;
+        Some(Window { from_s: second(due_ns.max(last_ns)), to_s: second(now_ns) })
+    }
+
+    /// Whether an outage is going on.
     pub fn is_out(&self, now: Instant) -> bool {
-        let now_ns = now.saturating_duration_since(self.begin).as_nanos() as u64;
-        self.window(self.last_ns.load(Ordering::Relaxed), now_ns).is_some()
+        self.open_window(self.nanos_at(now)).is_some()
     }
 
     /// What was found up to now, with the window that is open still.
     pub fn until(&self, now: Instant) -> Unavailability {
         let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let now_ns = now.saturating_duration_since(self.begin).as_nanos() as u64;
-        if let Some(window) = self.window(self.last_ns.load(Ordering::Relaxed), now_ns) {
+        if let Some(window) = self.open_window(self.nanos_at(now)) {
             found.add(window);
         }
         found
@@ -96,13 +134,18 @@ impl Outages {
 mod tests {
     use super::*;
 
+    fn outages() -> (Outages, impl Fn(u64) -> Instant) {
+        let begin = Instant::now();
+        let outages = Outages::new(2, begin, Duration::from_secs(1), Duration::from_millis(200));
+        (outages, move |ms| begin + Duration::from_millis(ms))
+    }
+
     #[test]
     fn long_pauses_are_windows_and_short_ones_are_not() {
-        let begin = Instant::now();
-        let at = |ms| begin + Duration::from_millis(ms);
-        let outages = Outages::new(begin, Duration::from_secs(1), Duration::from_millis(200));
+        let (outages, at) = outages();
         for answered in [100, 250, 1250, 1240, 1300, 1800] {
-            outages.answered(at(answered));
+            outages.answered(0, at(answered));
+            outages.due(0, at(answered));
         }
         assert!(!outages.is_out(at(1900)) && outages.is_out(at(2100)));
         assert_eq!(outages.until(at(1900)).count, 2);
@@ -112,9 +155,30 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_never_answers_is_out_all_the_time() {
-        let begin = Instant::now();
-        let outages = Outages::new(begin, Duration::ZERO, Duration::from_millis(200));
-        assert_eq!(outages.until(begin + Duration::from_secs(5)).longest_s, 5.0);
+    fn a_pause_without_a_request_is_no_outage() {
+        let (outages, at) = outages();
+        for due in [500, 1000, 4000] {
+            outages.due(0, at(due));
+            outages.answered(0, at(due + 20));
+        }
+        assert_eq!(outages.until(at(9000)).count, 0);
+    }
+
+    #[test]
+    fn an_outage_begins_with_the_oldest_request_that_waits_or_has_failed() {
+        for has_failed in [false, true] {
+            let (outages, at) = outages();
+            outages.due(0, at(2000));
+            if has_failed {
+                outages.failed(0);
+            }
+            assert_eq!(outages.until(at(3000)).longest_s, 1.0);
+            outages.due(1, at(3990));
+            outages.answered(1, at(4000));
+            if !has_failed {
+                outages.answered(0, at(4001));
+            }
+            assert_eq!(outages.until(at(9000)).windows, [Window { from_s: 1.0, to_s: 3.0 }]);
+        }
     }
 }

@@ -15,12 +15,13 @@ use crate::{
     operation::{Answer, Failure, Operation},
     progress::{self, Progress},
     report::TargetReport,
-    target::{INSUFFICIENT_PRIVILEGE, Target, UNDEFINED_TABLE, divergent},
+    target::{INSUFFICIENT_PRIVILEGE, Target, UNDEFINED_TABLE, divergent, table_options},
     tpcc::checks,
     verify::{self, Verification},
     workload::{Plan, Workload, flags::Flags, manifest::Manifest},
 };
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -216,6 +217,7 @@ impl Job<'_> {
     }
 
     async fn work(&mut self, lease: &Lease, holder: &Holder, state: &State) -> Result<Option<TargetReport>, Failure> {
+        self.note_loss(lease, holder.task);
         if matches!(holder.task, Task::Create | Task::Fill) {
             self.unless_stopped(self.load(lease, holder.task)).await?;
         }
@@ -240,6 +242,25 @@ impl Job<'_> {
             lease.change(|holder, data| data.quorums.clone_from(&holder.quorums)).await?;
         }
         self.run(state.holders.len() == 1).await.map(Some)
+    }
+
+    /// Workloads share data sets, so a command may drop what was loaded for another one.
+    fn note_loss(&self, lease: &Lease, task: Task) {
+        let Some(found) = &lease.found else { return };
+        let data = format!("the data set \"{}\", which was loaded with {found}", found.data_set);
+        if task == Task::Create {
+            self.warn(&format!("replacing {data}; `loadtest run` uses loaded data and keeps it"));
+        } else if self.phase == Phase::All && self.flags.reuse && !self.flags.keep && self.plan.is_alone() {
+            self.warn(&format!("without --keep, this run ends by dropping {data}"));
+        }
+    }
+
+    /// Empty if the server does not tell. The query would also disturb a count of the server's instructions.
+    async fn table_options(&self) -> BTreeMap<String, String> {
+        if !self.version.contains("distdb") || !self.options.measures_cpu {
+            return BTreeMap::new();
+        }
+        self.cluster.any(async |target| table_options::read(target, &self.plan).await).await.unwrap_or_default()
     }
 
     async fn load(&self, lease: &Lease, task: Task) -> Result<(), Failure> {
@@ -291,12 +312,16 @@ impl Job<'_> {
         }
         if let Some(tpcc) = &plan.tpcc {
             cluster.any(async |target| checks::begin(tpcc, target).await).await?;
-        } else if plan.workload == Workload::Counter && plan.history.run > 0 && !self.flags.no_verify {
+        } else if matches!(plan.workload, Workload::Counter | Workload::Queue)
+            && plan.history.run > 0
+            && !self.flags.no_verify
+        {
             cluster.any(async |target| verify::note_counts(plan, target).await).await?;
         } else if plan.workload == Workload::ScanAggregate {
             plan.expected_groups(); // computed before the clock starts
         }
         let set_up_s = self.begin.elapsed().as_secs_f64();
+        let replication = self.table_options().await;
         self.say("starting the clients");
         let outcomes = driver::run(plan, cluster, self.options, self.stop, &mut |interval, statistics| {
             self.progress.show(interval, statistics)
@@ -307,7 +332,7 @@ impl Job<'_> {
             self.say("reading back what was written");
             verifications = verify::verify(plan, cluster, &outcomes.ledger).await;
         }
-        if !plan.replication.may_diverge() {
+        if !plan.replication.may_diverge() && plan.workload != Workload::Queue {
             // What a killed run has added counts from now on, or it would hide the loss of as many rows.
             let earlier = verifications
                 .iter()
@@ -316,7 +341,8 @@ impl Job<'_> {
                 .filter(|_| plan.is_alone() && verifications.iter().all(Verification::passed));
             self.added = outcomes.ledger.added() + earlier.unwrap_or(0).saturating_sub(plan.history.added);
         }
-        Ok(TargetReport::new(cluster, self.version.clone(), set_up_s, outcomes, verifications))
+        let report = TargetReport::new(cluster, self.version.clone(), set_up_s, outcomes, verifications);
+        Ok(TargetReport { replication, ..report })
     }
 
     /// Wrong data stays for inspection.

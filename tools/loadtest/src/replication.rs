@@ -5,6 +5,10 @@ use std::time::Duration;
 /// The most by which the tester assumes the clocks of the nodes to differ.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(500);
 
+/// The columns of `system.tables` that a report names.
+pub const OPTIONS: [&str; 6] =
+    ["replication", "replication_factor", "conflict", "write_quorum", "read_quorum", "sync_followers"];
+
 /// A value of the table option `replication`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -7,6 +7,8 @@ pub mod html;
 mod limits;
 pub mod merge;
 pub mod output;
+mod percentile;
+mod summary;
 pub mod sweep;
 #[cfg(test)]
 mod tests;
@@ -17,6 +19,7 @@ use crate::{
     driver::{Options, Outcomes},
     operation::Kind,
     outages::Unavailability,
+    replication,
     statistics::{ErrorCount, Interval, Latencies, encode, label, milliseconds},
     units,
     usage::Usage,
@@ -71,6 +74,9 @@ pub struct Report {
 pub struct TargetReport {
     pub target: String,
     pub version: String,
+    /// The options of the measured table; empty if the server did not tell.
+    #[serde(default)]
+    pub replication: BTreeMap<String, String>,
     pub set_up_s: f64,
     pub measured_s: f64,
     pub operations: u64,
@@ -157,6 +163,9 @@ impl Report {
         if let Some(scripts) = &plan.scripts {
             settings.clone_from(&scripts.settings);
             targets.iter_mut().for_each(|target| target.name_scripts(&scripts.names()));
+        }
+        if targets.iter().all(|it| it.replication == targets[0].replication) {
+            settings.extend(targets[0].replication.clone());
         }
         settings.extend(options.operations.map(|operations| ("operations".into(), operations.to_string())));
         settings.insert("max_tries".into(), options.tries_max.to_string());
@@ -275,6 +284,7 @@ impl TargetReport {
         TargetReport {
             target: cluster.name(),
             version,
+            replication: BTreeMap::new(),
             set_up_s,
             measured_s,
             operations,
@@ -295,7 +305,7 @@ impl TargetReport {
             failed_by_kind: outcomes.statistics.failed_by_kind(),
             schedule: Schedule {
                 seconds: (outcomes.end - outcomes.statistics.begin).as_secs_f64(),
-                sent: outcomes.statistics.sent.load(Ordering::Relaxed),
+                sent: outcomes.statistics.sent.sum(),
                 ..Schedule::default()
             },
             usage: outcomes.usage,
@@ -328,9 +338,14 @@ fn workload<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Workloa
 /// The names whose values differ, each with both values.
 fn differences(first: &BTreeMap<String, String>, second: &BTreeMap<String, String>) -> Vec<String> {
     let names = first.keys().chain(second.keys().filter(|name| !first.contains_key(*name)));
+    // A report with only the flags does not say which defaults applied. No flag sets the factor.
+    let is_one_measured = first.contains_key("replication_factor") != second.contains_key("replication_factor");
     let difference = |name: &String| {
         let [first, second] = [first, second].map(|it| it.get(name).map_or("none", String::as_str));
-        (first != second).then(|| format!("{name} ({first} against {second})"))
+        let may_be_equal =
+            matches!((first, second), ("none" | "default", _) | (_, "none" | "default") | ("one" | "1", "one" | "1"));
+        let is_excused = is_one_measured && may_be_equal && replication::OPTIONS.contains(&name.as_str());
+        (first != second && !is_excused).then(|| format!("{name} ({first} against {second})"))
     };
     names.filter_map(difference).collect()
 }
@@ -338,7 +353,7 @@ fn differences(first: &BTreeMap<String, String>, second: &BTreeMap<String, Strin
 fn nodes(cluster: &Cluster, outcomes: &Outcomes) -> Vec<NodeReport> {
     let node = |(node, seen): (String, &crate::statistics::Node)| NodeReport {
         node,
-        answered: seen.answered.load(Ordering::Relaxed),
+        answered: seen.answered.sum(),
         failed: seen.failed.load(Ordering::Relaxed),
         unknown: seen.unknown.load(Ordering::Relaxed),
         unavailable: seen.outages.until(outcomes.end),

@@ -48,7 +48,7 @@ impl<'a> Runner<'a> {
         options.check(phase, subject)?;
         let (mut clusters, mut scripts) = (Vec::new(), Vec::new());
         for urls in [&subject.target, &options.compare].into_iter().filter(|urls| !urls.is_empty()) {
-            clusters.push(Arc::new(Cluster::parse(urls)?));
+            clusters.push(Arc::new(Cluster::parse(urls, &options.node)?));
         }
         let plan = options.flags.plan(workload, step.clients)?;
         clusters.iter().flat_map(|cluster| cluster.targets()).try_for_each(|target| target.check(&plan))?;

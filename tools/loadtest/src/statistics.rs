@@ -2,11 +2,12 @@
 //!
 //! Two latencies are kept. *Service* is from when the request was sent; *response* is from when it was meant to be sent. In
 //! an open loop a stalled server delays the requests behind the stall, and only the response latency shows it; in a closed
-//! loop the two are the same. Recording costs a lock of one of a few shards; a ticker collects an interval every second.
+//! loop the two are the same. Recording costs a lock of the thread's own shard; a ticker collects an interval every second.
 
 use crate::{
     operation::{Failure, Kind},
     outages::Outages,
+    tally::{PerThread, Tally},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
 use hdrhistogram::{
@@ -18,26 +19,17 @@ use std::{
     collections::BTreeMap,
     sync::{
         Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
 
-const SHARDS: usize = 16;
 /// Longer latencies count as this long.
 const LATENCY_NS_MAX: u64 = 600_000_000_000;
 /// Kinds of errors told apart; the rest is counted as `other`.
 const ERROR_KINDS_MAX: usize = 64;
 /// Later intervals keep no histograms, which bounds the memory of an endless run.
 pub const HISTOGRAMS_S_MAX: f64 = 25.0 * 3600.0;
-
-thread_local! {
-    /// Each thread keeps to one shard, which so stays in its cache.
-    static SHARD: usize = {
-        static THREADS: AtomicUsize = AtomicUsize::new(0);
-        THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS
-    };
-}
 
 /// Latencies of one kind of operation.
 #[derive(Clone)]
@@ -84,6 +76,8 @@ struct Shard {
     kinds: BTreeMap<Kind, (Latencies, Histogram<u64>)>,
     failed: BTreeMap<Kind, u64>,
     interval: Histogram<u64>,
+    interval_rows: u64,
+    measured_rows: u64,
 }
 
 /// Figures of a stretch of the run.
@@ -102,6 +96,38 @@ pub struct Interval {
     pub histograms: BTreeMap<String, String>,
 }
 
+impl Interval {
+    /// Extends this interval, which lasted `seconds`, by the one that follows it.
+    pub fn join(&mut self, seconds: f64, next: &Interval) {
+        let share = seconds / (seconds + next.at_s - self.at_s);
+        self.operations_per_s = self.operations_per_s * share + next.operations_per_s * (1.0 - share);
+        self.rows_per_s = self.rows_per_s * share + next.rows_per_s * (1.0 - share);
+        self.at_s = next.at_s;
+        self.errors += next.errors;
+        self.retries += next.retries;
+        let own = std::mem::take(&mut self.histograms);
+        // This process has encoded them, so they are intact.
+        let _ = self.set_latencies(own.iter().chain(&next.histograms));
+    }
+
+    /// Takes its histograms and percentiles from the sum of these histograms, each with its kind.
+    pub fn set_latencies<'a>(
+        &mut self,
+        parts: impl IntoIterator<Item = (&'a String, &'a String)>,
+    ) -> Result<(), String> {
+        let (mut all, mut by_kind) = (histogram(2), BTreeMap::new());
+        for (kind, encoded) in parts {
+            add_encoded(by_kind.entry(kind).or_insert_with(|| histogram(2)), encoded)?;
+        }
+        by_kind.values().for_each(|it| all += it);
+        if !all.is_empty() {
+            [self.p50_ms, self.p99_ms] = [0.5, 0.99].map(|it| milliseconds(all.value_at_quantile(it)));
+        }
+        self.histograms = by_kind.into_iter().map(|(kind, sum)| (kind.clone(), encode(&sum))).collect();
+        Ok(())
+    }
+}
+
 /// An error that happened, with one example.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ErrorCount {
@@ -118,14 +144,14 @@ pub struct ErrorCount {
 pub struct Node {
     pub outages: Outages,
     /// Operations that it answered, those while warming up included.
-    pub answered: AtomicU64,
+    pub answered: Tally,
     pub failed: AtomicU64,
     pub unknown: AtomicU64,
 }
 
 /// Shared by all clients of a run.
 pub struct Statistics {
-    shards: Vec<Mutex<Shard>>,
+    shards: PerThread<Mutex<Shard>>,
     errors: Mutex<BTreeMap<String, ErrorCount>>,
     /// In the order of the URLs.
     pub nodes: Vec<Node>,
@@ -135,42 +161,42 @@ pub struct Statistics {
     measuring: AtomicBool,
     pub begin: Instant,
     /// Requests, those while warming up included.
-    pub sent: AtomicU64,
-    operations: AtomicU64,
-    rows: AtomicU64,
+    pub sent: Tally,
     pub retries: AtomicU64,
     pub unknown: AtomicU64,
     pub failed: AtomicU64,
-    interval_operations: AtomicU64,
-    interval_rows: AtomicU64,
 }
 
 impl Statistics {
-    /// For so many nodes. A time without an answer is an outage from `least` on.
-    pub fn new(nodes: usize, begin: Instant, warm_up: Duration, least: Duration) -> Statistics {
-        let outages = || Outages::new(begin, warm_up, least);
+    /// For so many nodes and client tasks. A time without an answer is an outage from `least` on.
+    pub fn new(nodes: usize, tasks: usize, begin: Instant, warm_up: Duration, least: Duration) -> Statistics {
+        let outages = || Outages::new(tasks, begin, warm_up, least);
         let node = || Node {
             outages: outages(),
-            answered: AtomicU64::new(0),
+            answered: Tally::zero(),
             failed: AtomicU64::new(0),
             unknown: AtomicU64::new(0),
         };
-        let shard = || Mutex::new(Shard { kinds: BTreeMap::new(), failed: BTreeMap::new(), interval: histogram(2) });
+        let shard = || {
+            Mutex::new(Shard {
+                kinds: BTreeMap::new(),
+                failed: BTreeMap::new(),
+                interval: histogram(2),
+                interval_rows: 0,
+                measured_rows: 0,
+            })
+        };
         Statistics {
-            shards: (0..SHARDS).map(|_| shard()).collect(),
+            shards: PerThread::new(shard),
             errors: Mutex::default(),
             nodes: (0..nodes).map(|_| node()).collect(),
             outages: outages(),
             measuring: AtomicBool::new(false),
             begin,
-            sent: AtomicU64::new(0),
-            operations: AtomicU64::new(0),
-            rows: AtomicU64::new(0),
+            sent: Tally::zero(),
             retries: AtomicU64::new(0),
             unknown: AtomicU64::new(0),
             failed: AtomicU64::new(0),
-            interval_operations: AtomicU64::new(0),
-            interval_rows: AtomicU64::new(0),
         }
     }
 
@@ -181,13 +207,11 @@ impl Statistics {
     /// Notes an operation that was answered.
     pub fn record(&self, kind: Kind, service: Duration, response: Duration, rows: u64) {
         let nanoseconds = |latency: Duration| (latency.as_nanos() as u64).clamp(1, LATENCY_NS_MAX);
-        self.interval_operations.fetch_add(1, Ordering::Relaxed);
-        self.interval_rows.fetch_add(rows, Ordering::Relaxed);
-        let mut shard = self.shards[SHARD.with(|shard| *shard)].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shard = self.shards.own().lock().unwrap_or_else(PoisonError::into_inner);
         shard.interval.saturating_record(nanoseconds(response));
+        shard.interval_rows += rows;
         if self.measuring.load(Ordering::Relaxed) {
-            self.operations.fetch_add(1, Ordering::Relaxed);
-            self.rows.fetch_add(rows, Ordering::Relaxed);
+            shard.measured_rows += rows;
             let (latencies, recent) = shard.kinds.entry(kind).or_insert_with(|| (Latencies::new(), histogram(2)));
             recent.saturating_record(nanoseconds(response));
             latencies.service.saturating_record(nanoseconds(service));
@@ -196,18 +220,18 @@ impl Statistics {
     }
 
     pub fn record_sent(&self) {
-        self.sent.fetch_add(1, Ordering::Relaxed);
+        self.sent.increment();
     }
 
     pub fn record_failed_kind(&self, kind: Kind) {
-        let mut shard = self.shards[SHARD.with(|shard| *shard)].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shard = self.shards.own().lock().unwrap_or_else(PoisonError::into_inner);
         *shard.failed.entry(kind).or_default() += 1;
     }
 
     /// Failed operations by the label of their kind.
     pub fn failed_by_kind(&self) -> BTreeMap<String, u64> {
         let mut all = BTreeMap::new();
-        for shard in &self.shards {
+        for shard in self.shards.all() {
             for (kind, count) in &shard.lock().unwrap_or_else(PoisonError::into_inner).failed {
                 *all.entry(label(*kind)).or_default() += count;
             }
@@ -215,11 +239,15 @@ impl Statistics {
         all
     }
 
-    /// Notes that a node has answered a request.
-    pub fn record_answer(&self, node: usize, at: Instant) {
-        self.outages.answered(at);
-        self.nodes[node].outages.answered(at);
-        self.nodes[node].answered.fetch_add(1, Ordering::Relaxed);
+    /// The outages of the whole target, and those of a node.
+    pub fn outages_with(&self, node: usize) -> [&Outages; 2] {
+        [&self.outages, &self.nodes[node].outages]
+    }
+
+    /// Notes that a node has answered the request of a task.
+    pub fn record_answer(&self, node: usize, task: usize, at: Instant) {
+        self.outages_with(node).iter().for_each(|it| it.answered(task, at));
+        self.nodes[node].answered.increment();
     }
 
     /// Notes an operation that failed for good at a node; `unknown`: it may have been done.
@@ -250,9 +278,10 @@ impl Statistics {
 
     /// Takes what happened since the last call, `elapsed` ago.
     pub fn take_interval(&self, at_s: f64, elapsed: Duration, last: &mut (u64, u64)) -> Interval {
-        let (mut merged, mut by_kind) = (histogram(2), BTreeMap::new());
-        for shard in &self.shards {
+        let (mut merged, mut by_kind, mut rows) = (histogram(2), BTreeMap::new(), 0);
+        for shard in self.shards.all() {
             let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            rows += std::mem::take(&mut shard.interval_rows);
             if merged.add(&shard.interval).is_ok() {
                 shard.interval.reset();
             }
@@ -265,8 +294,8 @@ impl Statistics {
         let (errors, retries) = (self.failed.load(Ordering::Relaxed), self.retries.load(Ordering::Relaxed));
         let interval = Interval {
             at_s,
-            operations_per_s: self.interval_operations.swap(0, Ordering::Relaxed) as f64 / seconds,
-            rows_per_s: self.interval_rows.swap(0, Ordering::Relaxed) as f64 / seconds,
+            operations_per_s: merged.len() as f64 / seconds,
+            rows_per_s: rows as f64 / seconds,
             p50_ms: milliseconds(merged.value_at_quantile(0.5)),
             p99_ms: milliseconds(merged.value_at_quantile(0.99)),
             errors: errors - last.0,
@@ -279,13 +308,17 @@ impl Statistics {
 
     /// Operations and rows measured.
     pub fn measured(&self) -> (u64, u64) {
-        (self.operations.load(Ordering::Relaxed), self.rows.load(Ordering::Relaxed))
+        self.shards.all().fold((0, 0), |(operations, rows), shard| {
+            let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let own: u64 = shard.kinds.values().map(|(latencies, _)| latencies.service.len()).sum();
+            (operations + own, rows + shard.measured_rows)
+        })
     }
 
     /// Latencies by kind over all clients.
     pub fn latencies(&self) -> BTreeMap<Kind, Latencies> {
         let mut all: BTreeMap<Kind, Latencies> = BTreeMap::new();
-        for shard in &self.shards {
+        for shard in self.shards.all() {
             for (kind, (latencies, _)) in &shard.lock().unwrap_or_else(PoisonError::into_inner).kinds {
                 let sum = all.entry(*kind).or_insert_with(Latencies::new);
                 // Both were made with the same bounds, so adding cannot fail.
@@ -313,7 +346,7 @@ mod tests {
     use super::*;
 
     fn statistics() -> Statistics {
-        Statistics::new(2, Instant::now(), Duration::ZERO, Duration::from_secs(1))
+        Statistics::new(2, 1, Instant::now(), Duration::ZERO, Duration::from_secs(1))
     }
 
     #[test]
@@ -335,6 +368,20 @@ mod tests {
         let interval = statistics.take_interval(1.0, Duration::from_secs(1), &mut (0, 0));
         assert_eq!(interval.operations_per_s, 101.0);
         assert_eq!(statistics.take_interval(2.0, Duration::from_secs(1), &mut (0, 0)).operations_per_s, 0.0);
+    }
+
+    #[test]
+    fn joined_intervals_keep_every_request() {
+        let (statistics, ms) = (statistics(), Duration::from_millis);
+        statistics.begin_measuring();
+        (0..199).for_each(|_| statistics.record(Kind::Read, ms(1), ms(1), 1));
+        let mut interval = statistics.take_interval(1.0, ms(1000), &mut (0, 0));
+        statistics.record(Kind::Read, ms(9), ms(9), 1);
+        interval.join(1.0, &statistics.take_interval(1.25, ms(250), &mut (0, 0)));
+        assert_eq!((interval.at_s, interval.operations_per_s.round(), interval.p99_ms.round()), (1.25, 160.0, 1.0));
+        let mut all = histogram(2);
+        add_encoded(&mut all, &interval.histograms["read"]).unwrap();
+        assert_eq!(all.len(), 200);
     }
 
     #[test]

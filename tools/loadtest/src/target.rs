@@ -13,6 +13,7 @@ pub mod postgres;
 mod records;
 pub mod rest;
 mod statements;
+pub mod table_options;
 
 use crate::{
     operation::{Answer, Failure, Operation},
@@ -53,9 +54,9 @@ pub enum Session {
 
 impl Target {
     /// Understands `postgresql://…`, `http://…`, `https://…`, `distdb://…`, `etcd://…` and `embedded:FOLDER`.
-    pub fn parse(url: &str) -> Result<Target, String> {
+    pub fn parse(url: &str, node: &embedded::NodeFlags) -> Result<Target, String> {
         if let Some(folder) = url.strip_prefix("embedded:") {
-            return embedded::Embedded::new(folder).map(Target::Embedded);
+            return embedded::Embedded::new(folder, node).map(Target::Embedded);
         }
         // No error repeats the URL, which may hold a password.
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
@@ -118,7 +119,7 @@ impl Target {
                 "--replication does not apply to an embedded: or etcd:// target".into()
             }
             Target::Embedded(_) if !plan.is_alone() => "--generator: only one process can open an embedded node".into(),
-            Target::Etcd(_) if matches!(plan.workload.tables(), Tables::Bank | Tables::Facts) => {
+            Target::Etcd(_) if matches!(plan.workload.tables(), Tables::Bank | Tables::Facts | Tables::Jobs) => {
                 format!("{} needs SQL, which etcd does not have", plan.workload.name())
             }
             Target::Etcd(_) if plan.batch > etcd::BATCH_MAX => {
@@ -228,6 +229,14 @@ impl Target {
             _ => {}
         }
         Ok(session)
+    }
+
+    /// The cores on which the clients run; none if they connect instead.
+    pub async fn client_cores(&self, plan: &Arc<Plan>) -> Result<Vec<embedded::local::Core>, Failure> {
+        match self {
+            Target::Embedded(embedded) if plan.workload.tables() == Tables::Rows => embedded.client_cores(plan).await,
+            _ => Ok(Vec::new()),
+        }
     }
 
     /// Connects a client.

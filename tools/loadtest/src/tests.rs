@@ -125,7 +125,7 @@ fn a_run_makes_exactly_the_operations_asked_for() {
         cluster.target(0).set_up(&plan, &|_| {}).await.expect("set up");
         let stop = Arc::new(AtomicBool::new(false));
         let outcomes = driver::run(&plan, &cluster, &options, &stop, &mut |_, _| {}).await.expect("runs");
-        assert_eq!(outcomes.statistics.nodes[0].answered.load(std::sync::atomic::Ordering::Relaxed), 101);
+        assert_eq!(outcomes.statistics.nodes[0].answered.sum(), 101);
     });
 }
 
@@ -182,6 +182,32 @@ fn half_a_transfer_is_reported() {
 }
 
 #[test]
+fn a_job_that_is_lost_or_taken_twice_is_reported() {
+    // Odd writes are inserts, and even ones are claims.
+    let options = Options { clients: 1, operations: Some(40), ..options(None, None) };
+    for (fault, finding) in [
+        (Fault::None, ""),
+        (Fault::LoseAnswer(3), ""),
+        (Fault::LoseAnswer(4), ""),
+        (Fault::LoseWrite(3), "job 1001 was acknowledged and is not there"),
+        (Fault::LoseWrite(4), "job 1 was claimed twice"),
+        (Fault::LoseWrite(40), "job 19 was claimed and is still in the queue"),
+        (Fault::DoRefused(3), "job 1001 is there and was never acknowledged"),
+        (Fault::DoRefused(4), "job 1 was acknowledged and is not there"),
+        (Fault::Corrupt(3), "row 1001 version 0 holds something else than was written"),
+    ] {
+        let (_, found) = run_with(Workload::Queue, fault, &options);
+        assert_eq!((found.examples.concat().as_str(), found.passed()), (finding, finding.is_empty()), "{fault:?}");
+    }
+}
+
+#[test]
+fn a_series_ends_in_no_short_interval() {
+    let (outcomes, _) = run_with(Workload::YcsbC, Fault::None, &options(Some(100.0), Some(Duration::from_millis(520))));
+    assert!(outcomes.series.windows(2).all(|pair| pair[1].at_s - pair[0].at_s > 0.12), "{:?}", outcomes.series);
+}
+
+#[test]
 fn conflicts_are_retried_and_counted() {
     let (outcomes, verification) = run(Workload::YcsbA, Fault::Conflict(10));
     assert!(verification.passed(), "{verification:?}");
@@ -216,7 +242,7 @@ fn clients_go_elsewhere_while_a_node_is_down_and_come_back() {
     let (mut answered, mut step) = (0, 0);
     // Each step waits for what it needs, however long that takes.
     let mut watch = |_: &_, statistics: &crate::statistics::Statistics| {
-        let now = statistics.nodes[0].answered.load(Ordering::Relaxed);
+        let now = statistics.nodes[0].answered.sum();
         let out = statistics.nodes[0].outages.is_out(std::time::Instant::now());
         step = match step {
             0 if now > 0 => 1,

@@ -57,6 +57,8 @@ pub struct Server {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Core {
     pub core: u64,
+    /// The CPU that it is pinned to.
+    pub cpu: Option<u64>,
     /// Shares of the time, from 0 to 1.
     pub busy: f64,
     pub by_class: BTreeMap<String, f64>,
@@ -173,7 +175,7 @@ fn server(node: &Value, first: &Sample, last: &Sample) -> Server {
         let seconds = growth(&first.cores, row, "uptime_seconds").filter(|seconds| *seconds > 0.0)?;
         let share = |name: &str| Some((growth(&first.cores, row, &format!("{name}_seconds"))? / seconds).min(1.0));
         let by_class = CLASSES.iter().filter_map(|class| Some((class.to_string(), share(class)?))).collect();
-        Some(Core { core: row["core"].as_u64()?, busy: share("busy")?, by_class })
+        Some(Core { core: row["core"].as_u64()?, cpu: row["cpu"].as_u64(), busy: share("busy")?, by_class })
     };
     Server {
         node: node["node"].as_str().unwrap_or_default().into(),

@@ -9,6 +9,8 @@
 //! Two modes promise less. The replicas of a multi-leader table get a minute to converge, and each is read by itself. An asynchronous
 //! leader table may lack an acknowledged write if `system.divergent_ops` has it.
 
+mod queue;
+
 use crate::{
     cluster::Cluster,
     keys,
@@ -162,6 +164,7 @@ async fn verify_node(plan: &Arc<Plan>, target: &Target, ledger: &Ledger, shown: 
         (Some(tpcc), _) => checks::verify(tpcc, target, &mut found).await,
         (None, Tables::Rows | Tables::Counters) => verify_rows(&mut reader, ledger, shown, &mut found).await,
         (None, Tables::Bank) => verify_bank(&mut reader, ledger, shown, &mut found).await,
+        (None, Tables::Jobs) => queue::verify(&mut reader, ledger, shown, &mut found).await,
         (None, Tables::Facts) => Ok(()), // nothing is written; every answer was compared when it came
     };
     if let Err(failure) = result {
@@ -175,11 +178,12 @@ async fn verify_node(plan: &Arc<Plan>, target: &Target, ledger: &Ledger, shown: 
     found
 }
 
-/// Notes the values of this generator's counters before a run.
+/// Notes the values of this generator's counters, or the jobs in the queue, before a run.
 pub async fn note_counts(plan: &Arc<Plan>, target: &Target) -> Result<(), Failure> {
     let session = Some(target.connect_with(plan, READ_ALL).await?);
     let (mut reader, mut counts) = (Reader { plan, target, session, quorum: READ_ALL }, BTreeMap::new());
-    reader.scan(plan.own.clone(), |row| counts.extend([(row.id, row.version)])).await?;
+    let ids = if plan.workload.tables() == Tables::Jobs { 0..u64::MAX } else { plan.own.clone() };
+    reader.scan(ids, |row| counts.extend([(row.id, row.version)])).await?;
     plan.history.counts.get_or_init(|| counts);
     Ok(())
 }

@@ -9,10 +9,11 @@ mod tests;
 
 use crate::{
     content::{Content, GROUPS},
-    keys::{self, Chooser, Distribution},
+    keys::{self, Chooser, Distribution, RowSource},
     operation::{Answer, Group, Operation, Row},
     replication::{Mode, Replication},
     script::Scripts,
+    tally::Padded,
     tpcc::Tpcc,
 };
 use rand::{Rng, rngs::SmallRng};
@@ -59,6 +60,8 @@ pub enum Workload {
     Tpcc,
     /// Add one to a counter, which is a CRDT with --replication multi
     Counter,
+    /// Add jobs to a queue, and claim the oldest with SKIP LOCKED
+    Queue,
     /// Your own scripts, in the format of pgbench
     Script,
 }
@@ -74,7 +77,14 @@ pub enum Tables {
     Rows,
     Counters,
     Facts,
+    Jobs,
     Bank,
+}
+
+impl Tables {
+    pub fn have_payloads(self) -> bool {
+        matches!(self, Tables::Rows | Tables::Jobs)
+    }
 }
 
 impl Workload {
@@ -95,6 +105,7 @@ impl Workload {
             Workload::KvPut => "kv-put",
             Workload::Tpcc => "tpcc",
             Workload::Counter => "counter",
+            Workload::Queue => "queue",
             Workload::Script => "script",
         }
     }
@@ -114,6 +125,7 @@ impl Workload {
             Workload::ScanAggregate => Tables::Facts,
             Workload::Bank => Tables::Bank,
             Workload::Counter => Tables::Counters,
+            Workload::Queue => Tables::Jobs,
             _ => Tables::Rows,
         }
     }
@@ -123,7 +135,7 @@ impl Workload {
         match self {
             Workload::Insert | Workload::Script => 0,
             Workload::BulkLoad | Workload::ScanAggregate => 1_000_000,
-            Workload::Bank | Workload::Counter => 1000,
+            Workload::Bank | Workload::Counter | Workload::Queue => 1000,
             Workload::Tpcc => 4,
             _ => 100_000,
         }
@@ -132,7 +144,7 @@ impl Workload {
     /// Bytes of a row's payload unless the user says.
     pub fn value_bytes_default(self) -> usize {
         match self {
-            Workload::PointSelect | Workload::Insert | Workload::KvGet | Workload::KvPut => 100,
+            Workload::PointSelect | Workload::Insert | Workload::KvGet | Workload::KvPut | Workload::Queue => 100,
             Workload::BulkLoad => 200,
             Workload::Counter | Workload::Script => 0,
             _ => 1000,
@@ -156,7 +168,12 @@ impl Workload {
             Workload::YcsbB | Workload::YcsbD | Workload::YcsbE => Some(0.95),
             Workload::YcsbA | Workload::YcsbF => Some(0.5),
             Workload::Insert | Workload::KvPut | Workload::Counter => Some(0.0),
-            Workload::BulkLoad | Workload::ScanAggregate | Workload::Bank | Workload::Tpcc | Workload::Script => None,
+            Workload::BulkLoad
+            | Workload::ScanAggregate
+            | Workload::Bank
+            | Workload::Tpcc
+            | Workload::Queue
+            | Workload::Script => None,
         }
     }
 
@@ -197,13 +214,15 @@ pub struct Plan {
     /// Set for that workload, which has its own tables and checks.
     pub tpcc: Option<Tpcc>,
     read_ratio: f64,
-    distribution: Distribution,
+    pub distribution: Distribution,
     chooser: Chooser,
     /// The loaded rows that this generator reads and writes.
     pub own: Range<u64>,
     /// How many rows or transfers the run has begun to add.
     added: AtomicU64,
-    versions: AtomicU64,
+    versions: Padded<AtomicU64>,
+    /// Requests to the queue so far. Inserts and claims take turns, so that it keeps its length.
+    turns: AtomicU64,
     expected_groups: OnceLock<Vec<Group>>,
 }
 
@@ -214,7 +233,7 @@ pub struct History {
     pub run: u64,
     /// Earlier runs have added at least so many rows, transfers or increments.
     pub added: u64,
-    /// This generator's counters before the run. Unset: all are 0.
+    /// This generator's counters or jobs before the run. Unset: they are as loaded.
     pub counts: OnceLock<BTreeMap<u64, u64>>,
     /// The tables that loads have written to.
     pub tables: OnceLock<BTreeSet<String>>,
@@ -254,7 +273,8 @@ impl Plan {
             chooser: Chooser::new(distribution, loaded),
             own: 0..loaded,
             added: AtomicU64::new(0),
-            versions: AtomicU64::new(0),
+            versions: Padded(AtomicU64::new(0)),
+            turns: AtomicU64::new(0),
             expected_groups: OnceLock::new(),
         }
     }
@@ -294,6 +314,7 @@ impl Plan {
             Tables::Rows => "rows",
             Tables::Counters => "counters",
             Tables::Facts => "facts",
+            Tables::Jobs => "jobs",
             Tables::Bank => "bank",
         }
     }
@@ -312,6 +333,7 @@ impl Plan {
             Tables::Rows => "loadtest_rows",
             Tables::Counters => "loadtest_counters",
             Tables::Facts => "loadtest_facts",
+            Tables::Jobs => "loadtest_jobs",
             Tables::Bank => "loadtest_transfers",
         }
     }
@@ -345,6 +367,11 @@ impl Plan {
 
     /// What the client does next; None when the work is done.
     pub fn next(&self, rng: &mut SmallRng, client: usize) -> Option<Operation> {
+        self.next_of(self, rng, client)
+    }
+
+    /// The same for a client that has only some of the rows.
+    pub fn next_of(&self, source: &impl RowSource, rng: &mut SmallRng, client: usize) -> Option<Operation> {
         let reads = rng.random_bool(self.read_ratio);
         Some(match self.workload {
             Workload::BulkLoad => return self.load(),
@@ -353,52 +380,35 @@ impl Plan {
             Workload::Bank => self.transfer(rng),
             Workload::Tpcc => Operation::Tpcc(self.tpcc.as_ref()?.next(rng, client)),
             Workload::Script => Operation::Script(self.scripts.as_ref()?.next(rng, client)),
+            Workload::Queue if self.turns.fetch_add(1, Ordering::Relaxed) % 2 == 1 => Operation::Claim,
+            Workload::Queue => self.insert(source),
             Workload::YcsbE if reads => {
-                Operation::Scan { from: self.choose(rng), rows: rng.random_range(1..=self.scan_rows) }
+                Operation::Scan { from: source.choose(rng), rows: rng.random_range(1..=self.scan_rows) }
             }
-            _ if reads && self.batch > 1 => Operation::ReadBatch { ids: self.choose_batch(rng) },
-            _ if reads => Operation::Read { id: self.choose(rng) },
-            Workload::Insert | Workload::YcsbD | Workload::YcsbE => self.insert(),
-            Workload::Counter => Operation::Increment { id: self.choose(rng) },
-            Workload::YcsbF => Operation::ReadUpdate { id: self.choose(rng), version: self.version() },
-            _ if self.batch > 1 => Operation::WriteBatch { ids: self.choose_batch(rng), version: self.version() },
-            _ => Operation::Update { id: self.choose(rng), version: self.version() },
+            _ if reads && self.batch > 1 => Operation::ReadBatch { ids: source.choose_batch(rng, self.batch.into()) },
+            _ if reads => Operation::Read { id: source.choose(rng) },
+            Workload::Insert | Workload::YcsbD | Workload::YcsbE => self.insert(source),
+            Workload::Counter => Operation::Increment { id: source.choose(rng) },
+            Workload::YcsbF => Operation::ReadUpdate { id: source.choose(rng), version: self.version() },
+            _ if self.batch > 1 => {
+                Operation::WriteBatch { ids: source.choose_batch(rng, self.batch.into()), version: self.version() }
+            }
+            _ => Operation::Update { id: source.choose(rng), version: self.version() },
         })
+    }
+
+    /// Whether no request touches a loaded row.
+    pub fn only_adds(&self) -> bool {
+        matches!(self.workload, Workload::Insert | Workload::BulkLoad) && self.read_ratio == 0.0
     }
 
     /// Versions are unique over all clients and runs, and never 0, which is the loaded one.
     fn version(&self) -> u64 {
-        keys::of_run(self.history.run).start + self.versions.fetch_add(1, Ordering::Relaxed) + 1
+        keys::of_run(self.history.run).start + self.versions.0.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     fn own_rows(&self) -> u64 {
         self.own.end - self.own.start
-    }
-
-    /// The number of rows to choose from: the generator's loaded ones, and for `ycsb-d` also those that the run has added.
-    fn choices(&self) -> u64 {
-        let added = if self.workload == Workload::YcsbD { self.added.load(Ordering::Relaxed) } else { 0 };
-        (self.own_rows() + added).max(1)
-    }
-
-    fn id_of_choice(&self, choice: u64) -> u64 {
-        choice.checked_sub(self.own_rows()).map_or(self.own.start + choice, |added| self.additions().start + added)
-    }
-
-    fn choose(&self, rng: &mut SmallRng) -> u64 {
-        self.id_of_choice(self.chooser.choose(rng, self.choices()))
-    }
-
-    fn choose_batch(&self, rng: &mut SmallRng) -> Vec<u64> {
-        let (choices, mut chosen) = (self.choices(), BTreeSet::new());
-        for _ in 0..u64::from(self.batch).min(choices) {
-            // Drawing from the same distribution again might never end: a skewed one does not reach every row.
-            let mut choice = self.chooser.choose(rng, choices);
-            while !chosen.insert(choice) {
-                choice = rng.random_range(0..choices);
-            }
-        }
-        chosen.into_iter().map(|choice| self.id_of_choice(choice)).collect()
     }
 
     /// Reserves `count` new numbers, and returns the first.
@@ -406,11 +416,10 @@ impl Plan {
         self.additions().start + self.added.fetch_add(count, Ordering::Relaxed)
     }
 
-    fn insert(&self) -> Operation {
-        let id = self.add(self.batch.into());
+    fn insert(&self, source: &impl RowSource) -> Operation {
         match self.batch {
-            1 => Operation::Insert { id },
-            rows => Operation::WriteBatch { ids: (id..id + u64::from(rows)).collect(), version: 0 },
+            1 => Operation::Insert { id: source.new_id() },
+            rows => Operation::WriteBatch { ids: source.new_ids(rows.into()), version: 0 },
         }
     }
 
@@ -442,6 +451,10 @@ impl Plan {
                 Err(format!("asked for row {id}, got {}", row.id))
             }
             (_, Answer::Row(Some(row))) => self.check_row(row),
+            (Operation::Claim, Answer::Rows(jobs)) if jobs.len() > 1 => {
+                Err(format!("one claim took {} jobs", jobs.len()))
+            }
+            (Operation::Claim, Answer::Rows(jobs)) => jobs.iter().try_for_each(|job| self.check_row(job)),
             (Operation::ReadBatch { ids }, Answer::Rows(rows)) => self.check_batch(ids, rows),
             (Operation::Scan { from, rows: limit }, Answer::Rows(rows)) => {
                 let ordered = rows.windows(2).all(|pair| pair[0].id < pair[1].id);
@@ -491,6 +504,30 @@ impl Plan {
     /// What all accounts hold together.
     pub fn total(&self) -> i64 {
         self.rows as i64 * BALANCE_START
+    }
+}
+
+impl RowSource for Plan {
+    fn chooser(&self) -> &Chooser {
+        &self.chooser
+    }
+
+    fn choices(&self) -> u64 {
+        let added = if self.workload == Workload::YcsbD { self.added.load(Ordering::Relaxed) } else { 0 };
+        (self.own_rows() + added).max(1)
+    }
+
+    fn id_of_choice(&self, choice: u64) -> u64 {
+        choice.checked_sub(self.own_rows()).map_or(self.own.start + choice, |added| self.additions().start + added)
+    }
+
+    fn new_id(&self) -> u64 {
+        self.add(1)
+    }
+
+    fn new_ids(&self, count: u64) -> Vec<u64> {
+        let first = self.add(count);
+        (first..first + count).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use super::{
     Report, TargetReport, curve, differences, html,
     output::{Document, Saved},
+    percentile, summary,
     sweep::{Curve, Spread, Step, repeats},
     text,
 };
@@ -21,6 +22,9 @@ pub struct Comparison {
     pub curves: Vec<Curve>,
     #[serde(skip)]
     runs: Vec<Report>,
+    /// The lines of the percentile plots, by their load.
+    #[serde(skip)]
+    percentiles: Vec<(String, Vec<percentile::Line>)>,
 }
 
 #[derive(Serialize)]
@@ -47,6 +51,7 @@ struct Side<'a> {
 impl Side<'_> {
     fn description(&self) -> BTreeMap<String, String> {
         let (mut all, target) = (self.runs[0].description(), &self.runs[0].targets[self.target]);
+        all.extend(target.replication.clone());
         all.insert("server".into(), target.version.clone());
         all.extend(target.usage.servers.iter().map(|it| (format!("node {}", it.node), text::hardware(it))));
         if let [only] = self.curve.points.as_slice() {
@@ -92,19 +97,50 @@ impl Comparison {
         if all.iter().any(|change| change.within_spread.is_none()) {
             notes.push(format!("measure with --repeat {REPEATS_MIN} or more to tell a change from noise"));
         }
+        let percentiles = percentiles(&sides);
         let curves = sides.into_iter().map(|side| side.curve).collect();
         Comparison {
             baseline,
             notes,
             changes: all,
             curves,
+            percentiles,
             runs: files.into_iter().flat_map(|file| file.runs).collect(),
         }
+    }
+
+    /// The changes, as a table for each file and step.
+    fn tables(&self) -> Vec<Vec<Vec<String>>> {
+        let mut tables = Vec::new();
+        for group in self.changes.chunk_by(|a, b| a.name == b.name && a.step == b.step) {
+            let mut rows =
+                vec![vec![group[0].step.to_string(), self.baseline.clone(), group[0].name.clone(), "change %".into()]];
+            for Change { what, baseline, value, ratio, within_spread, .. } in group {
+                let remark =
+                    within_spread.map_or("", |within| if within { "within the spread" } else { "beyond the spread" });
+                let change = format!("{:+.1}", (ratio - 1.0) * 100.0);
+                rows.push(vec![what.clone(), baseline.to_string(), value.to_string(), change, remark.into()]);
+            }
+            tables.push(rows);
+        }
+        tables
     }
 
     fn title(&self) -> String {
         format!("Compared with {}", self.baseline)
     }
+}
+
+/// Single runs share a plot whatever their loads. Sweeps get one for each step.
+fn percentiles(sides: &[Side<'_>]) -> Vec<(String, Vec<percentile::Line>)> {
+    let are_single = sides.iter().all(|side| side.curve.points.len() == 1);
+    let plot = |step: Step| {
+        let lines = sides.iter().flat_map(|Side { runs, target, curve }| {
+            percentile::by_kind(&curve.name, runs, *target, if are_single { curve.points[0].step } else { step })
+        });
+        (if are_single { "by kind of request".into() } else { step.to_string() }, Vec::from_iter(lines))
+    };
+    sides[0].curve.points.iter().map(|point| plot(point.step)).collect()
 }
 
 fn changes(base: &Side<'_>, side: &Side<'_>) -> Vec<Change> {
@@ -159,15 +195,7 @@ fn figures(repeats: &[&TargetReport]) -> Vec<(String, Vec<f64>)> {
 impl Document for Comparison {
     fn text(&self) -> String {
         let mut text = text::heading(&self.title(), &self.notes);
-        for group in self.changes.chunk_by(|a, b| a.name == b.name && a.step == b.step) {
-            let mut rows =
-                vec![vec![group[0].step.to_string(), self.baseline.clone(), group[0].name.clone(), "change %".into()]];
-            for Change { what, baseline, value, ratio, within_spread, .. } in group {
-                let remark =
-                    within_spread.map_or("", |within| if within { "within the spread" } else { "beyond the spread" });
-                let change = format!("{:+.1}", (ratio - 1.0) * 100.0);
-                rows.push(vec![what.clone(), baseline.to_string(), value.to_string(), change, remark.into()]);
-            }
+        for rows in self.tables() {
             text.push_str(&format!("\n{}", table::render(&rows, true)));
         }
         for curve in &self.curves {
@@ -177,7 +205,11 @@ impl Document for Comparison {
     }
 
     fn html(&self) -> String {
-        html::page("comparison", &self.title(), &self.notes, &curve::of_steps(&self.curves), &self.text())
+        let figures: String = self.tables().iter().map(|rows| summary::table("Change", rows)).collect();
+        let has_sweep = self.curves.iter().any(|curve| curve.points.len() > 1);
+        let mut plots = if has_sweep { curve::of_steps(&self.curves) } else { String::new() };
+        plots.extend(self.percentiles.iter().map(|(load, lines)| percentile::plot(load, lines)));
+        html::page("comparison", &self.title(), &figures, &self.notes, &plots, &self.text())
     }
 
     fn runs(&self) -> &[Report] {

@@ -48,23 +48,79 @@ pub fn of_steps(curves: &[Curve]) -> String {
         + &plot_of("Median", |it| it.p50_ms)
 }
 
+/// A logarithmic axis between two powers of ten.
+pub struct LatencyAxis {
+    low: f64,
+    high: f64,
+}
+
+fn log(milliseconds: f64) -> f64 {
+    milliseconds.clamp(1e-4, 1e6).log10()
+}
+
+impl LatencyAxis {
+    /// None without any latency.
+    pub fn new(milliseconds: impl Iterator<Item = f64>) -> Option<LatencyAxis> {
+        let (low, high) = milliseconds.map(|it| (log(it), log(it))).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
+        Some(LatencyAxis { low: low.floor(), high: high.ceil().max(low.floor() + 1.0) })
+    }
+
+    pub fn y(&self, milliseconds: f64) -> f64 {
+        (TOP + (self.high - log(milliseconds)) / (self.high - self.low) * (HEIGHT - TOP - BOTTOM)).round()
+    }
+
+    /// An open `svg` element with the grid.
+    pub fn begin_plot(&self, title: &str) -> String {
+        let LatencyAxis { low, high } = *self;
+        let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{title}\">");
+        let factors: &[f64] = if high - low > 3.0 { &[1.0] } else { &[1.0, 2.0, 5.0] };
+        let ticks = (low as i32..high as i32).flat_map(|power| factors.iter().map(move |it| it * 10f64.powi(power)));
+        for latency in ticks.chain([10f64.powf(high)]) {
+            let (y, text) = (self.y(latency), label(latency));
+            let _ = write!(svg, "<path class=\"grid\" d=\"M{LEFT} {y}H{WIDTH}\"/>");
+            let _ = write!(svg, "<text x=\"{LEFT}\" y=\"{y}\" dx=\"-8\" dy=\"4\" text-anchor=\"end\">{text} ms</text>");
+        }
+        svg
+    }
+}
+
+/// The labels of a plot so far, each with its left and right end and its baseline.
+#[derive(Default)]
+struct Labels(Vec<(f64, f64, f64)>);
+
+impl Labels {
+    /// Puts a label on the nearest line beside its point where it covers no other.
+    fn place(&mut self, text: &str, x: f64, y: f64, colour: &str) -> String {
+        const LINE: f64 = 15.0;
+        const LETTER: f64 = 7.0;
+        let width = text.len() as f64 * LETTER;
+        let (left, at, anchor) = if x + width < WIDTH { (x, x + 6.0, "start") } else { (x - width, x - 6.0, "end") };
+        let is_free = |y: &f64| {
+            let covers = |it: &(f64, f64, f64)| it.0 < left + width && left < it.1 && (it.2 - y).abs() < LINE;
+            (TOP..HEIGHT - BOTTOM).contains(y) && !self.0.iter().any(covers)
+        };
+        let mut lines = (0..14).map(|it| f64::from(it) * LINE).flat_map(|away| [y - 6.0 - away, y + LINE + away]);
+        let line = lines.find(is_free).unwrap_or(y);
+        self.0.push((left, left + width, line));
+        format!(
+            "<path d=\"M{x} {y}L{at} {}\" opacity=\".3\"/>\
+             <text x=\"{at}\" y=\"{line}\" text-anchor=\"{anchor}\" stroke=\"none\" color=\"{colour}\">{}</text>",
+            line - 4.0,
+            escape(text)
+        )
+    }
+}
+
 fn plot(percentile: &str, remark: &str, lines: &[Vec<Mark>], is_joined: bool) -> String {
     let marks = || lines.iter().flatten();
-    let log = |milliseconds: f64| milliseconds.clamp(1e-3, 1e6).log10();
-    let Some(low) = marks().map(|it| log(it.latency.min).floor()).reduce(f64::min) else { return String::new() };
-    let high = marks().map(|it| log(it.latency.max).ceil()).fold(low + 1.0, f64::max);
+    let Some(axis) = LatencyAxis::new(marks().flat_map(|it| [it.latency.min, it.latency.max])) else {
+        return String::new();
+    };
     let right = nice(marks().map(|it| it.throughput.max).fold(0.0, f64::max));
     let x = |throughput: f64| (LEFT + throughput / right * (WIDTH - LEFT)).round();
-    let y = |latency: f64| (TOP + (high - log(latency)) / (high - low) * (HEIGHT - TOP - BOTTOM)).round();
+    let y = |latency: f64| axis.y(latency);
     let title = format!("{percentile} latency against throughput");
-    let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{title}\">");
-    let factors: &[f64] = if high - low > 3.0 { &[1.0] } else { &[1.0, 2.0, 5.0] };
-    let ticks = (low as i32..high as i32).flat_map(|power| factors.iter().map(move |it| it * 10f64.powi(power)));
-    for latency in ticks.chain([10f64.powf(high)]) {
-        let (y, text) = (y(latency), label(latency));
-        let _ = write!(svg, "<path class=\"grid\" d=\"M{LEFT} {y}H{WIDTH}\"/>");
-        let _ = write!(svg, "<text x=\"{LEFT}\" y=\"{y}\" dx=\"-8\" dy=\"4\" text-anchor=\"end\">{text} ms</text>");
-    }
+    let (mut svg, mut labels) = (axis.begin_plot(&title), Labels::default());
     for throughput in (0..=4).map(|step| right * f64::from(step) / 4.0) {
         let (x, text) = (x(throughput), label(throughput));
         let _ = write!(svg, "<text x=\"{x}\" y=\"{HEIGHT}\" dy=\"-8\" text-anchor=\"middle\">{text}/s</text>");
@@ -84,6 +140,9 @@ fn plot(percentile: &str, remark: &str, lines: &[Vec<Mark>], is_joined: bool) ->
             let _ = write!(svg, "<path d=\"M{left} {cy}H{right}M{cx} {bottom}V{top}\" opacity=\".5\"/>");
             let _ =
                 write!(svg, "<circle cx=\"{cx}\" cy=\"{cy}\" r=\"3.5\" fill=\"{fill}\"><title>{tip}</title></circle>");
+            if is_joined {
+                svg.push_str(&labels.place(name, cx, cy, colour));
+            }
         }
         svg.push_str("</g>");
     }

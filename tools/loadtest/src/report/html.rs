@@ -1,6 +1,6 @@
 //! One page with everything in it: figures, plots over time as SVG, a few lines of script for reading values off them.
 
-use super::{Report, TargetReport, curve, text};
+use super::{Report, TargetReport, curve, percentile, summary, sweep::Step, text};
 use crate::{outages::Unavailability, statistics::Interval};
 use std::fmt::Write;
 
@@ -9,12 +9,17 @@ pub const HEIGHT: f64 = 240.0;
 pub const LEFT: f64 = 70.0;
 pub const BOTTOM: f64 = 28.0;
 pub const TOP: f64 = 10.0;
-pub const COLOURS: [&str; 6] = ["#2563eb", "#d97706", "#16a34a", "#c026d3", "#0891b2", "#dc2626"];
+pub const COLOURS: [&str; 10] =
+    ["#2563eb", "#d97706", "#16a34a", "#c026d3", "#0891b2", "#dc2626", "#64748b", "#a3a300", "#7c3aed", "#92400e"];
 
 const STYLE: &str = "\
 :root{color-scheme:light dark}body{font:15px/1.5 system-ui,sans-serif;max-width:1200px;margin:2rem auto;padding:0 1rem}\
 h1{font-size:1.4rem}h2{font-size:1.05rem;margin:1.6rem 0 .3rem}pre{overflow-x:auto;font-size:13px}\
-svg{width:100%;height:auto;overflow:visible}svg text{font-size:12px;fill:currentColor}\
+.table{overflow-x:auto;margin:1rem 0}table{border-collapse:collapse;width:100%;font-variant-numeric:tabular-nums}\
+caption{text-align:left;font-size:1.05rem;font-weight:700}th,dt{font-weight:400;opacity:.7}\
+th,td{padding:.25rem .6rem;text-align:right;border-bottom:1px solid #8884}tr>:first-child{text-align:left;padding-left:0}\
+dl{display:grid;grid-template-columns:fit-content(30%) 1fr;gap:.2rem 1rem}dd{margin:0}p,dl{overflow-wrap:anywhere}\
+svg{width:97%;height:auto;overflow:visible}svg text{font-size:12px;fill:currentColor}\
 .grid{stroke:currentColor;opacity:.15}.cursor{stroke:currentColor;opacity:.5;visibility:hidden}\
 .key{display:inline-block;width:1.2em;height:.25em;margin:0 .4em .2em 1em}.read{min-height:1.5em;font-size:13px}";
 
@@ -28,19 +33,20 @@ var box=svg.getBoundingClientRect(),at=(event.clientX-box.left)/box.width*span.w
 var x=span.low+(at-span.left)/(span.width-span.left)*(span.high-span.low),text=[];\
 lines.forEach(function(line){var best=null;line.points.forEach(function(point){\
 if(!best||Math.abs(point[0]-x)<Math.abs(best[0]-x))best=point});\
-if(best)text.push(line.name+': '+best[1].toLocaleString()+' at '+best[0].toFixed(1)+' s')});\
+if(best)text.push(line.name+': '+best[1].toLocaleString([],{maximumSignificantDigits:4})+' at '+best[0].toFixed(1)+' s')});\
 cursor.setAttribute('x1',at);cursor.setAttribute('x2',at);cursor.style.visibility=at>=span.left?'visible':'hidden';\
 read.textContent=text.join('   ')});\
 svg.addEventListener('mouseleave',function(){cursor.style.visibility='hidden';read.textContent=''})});";
 
-/// A page with a verdict, notes, plots and the text report.
-pub fn page(name: &str, verdict: &str, notes: &[String], plots: &str, figures: &str) -> String {
+/// A page with a verdict, the main figures, notes, plots and the text report.
+pub fn page(name: &str, verdict: &str, summary: &str, notes: &[String], plots: &str, figures: &str) -> String {
     let [name, verdict, figures] = [name, verdict, figures.trim()].map(escape);
     let notes = notes.iter().map(|note| format!("<p>Note: {}</p>", escape(note))).collect::<Vec<_>>().concat();
     format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{name}</title>\
          <meta name=\"viewport\" content=\"width=device-width\"><style>{STYLE}</style><h1>Load test: {name}</h1>\
-         <p><strong>{verdict}</strong></p>{notes}{plots}<h2>Figures</h2><pre>{figures}</pre><script>{SCRIPT}</script></html>"
+         <p><strong>{verdict}</strong></p>{summary}{notes}{plots}\
+         <h2>Full report</h2><pre>{figures}</pre><script>{SCRIPT}</script></html>"
     )
 }
 
@@ -51,7 +57,14 @@ pub fn legend<'a>(names: impl Iterator<Item = &'a str>) -> String {
 
 /// The page of one run.
 pub fn render(report: &Report) -> String {
-    let mut page = legend(report.targets.iter().map(|target| target.target.as_str()));
+    let lines = report.targets.iter().enumerate().flat_map(|(index, target)| {
+        let prefix = if report.targets.len() > 1 { target.target.as_str() } else { "" };
+        percentile::by_kind(prefix, std::slice::from_ref(report), index, Step::of(report))
+    });
+    let mut page = percentile::plot("by kind of request", &Vec::from_iter(lines));
+    if report.targets.len() > 1 {
+        page.push_str(&legend(report.targets.iter().map(|target| target.target.as_str())));
+    }
     page.push_str(&plot("Throughput", "operations/s", report, |interval| interval.operations_per_s));
     for target in &report.targets {
         page.push_str(&outages(target));
@@ -62,7 +75,17 @@ pub fn render(report: &Report) -> String {
         page.push_str(&plot("Errors and retries", "per interval", report, |i| (i.errors + i.retries) as f64));
     }
     page.push_str(&curve::of_intervals(&report.targets));
-    self::page(report.workload.name(), &report.verdict, &report.notes, &page, &text::render(report))
+    for target in &report.targets {
+        page.push_str(&summary::table(&summary::caption("CPU time", report, target), &text::usage(target)));
+    }
+    self::page(
+        report.workload.name(),
+        &report.verdict,
+        &summary::of_run(report),
+        &report.notes,
+        &page,
+        &text::render(report),
+    )
 }
 
 /// A bar for each node, broken where it answered no client; nothing if there was no outage.
@@ -154,7 +177,7 @@ fn plot(title: &str, unit: &str, report: &Report, value: impl Fn(&Interval) -> f
 }
 
 fn data(lines: &[Line]) -> String {
-    let round = |value: f64| (value * 1000.0).round() / 1000.0;
+    let round = |value: f64| (value * 1e5).round() / 1e5;
     let lines: Vec<serde_json::Value> = lines
         .iter()
         .map(|line| {
@@ -202,7 +225,7 @@ pub fn label(value: f64) -> String {
 }
 
 fn short(value: f64) -> String {
-    let text = format!("{value:.3}");
+    let text = format!("{value:.5}");
     text.trim_end_matches('0').trim_end_matches('.').to_string()
 }
 

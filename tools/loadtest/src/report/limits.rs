@@ -1,7 +1,7 @@
 //! Whether an open loop kept its rate, and what limited a run.
 
 use super::{Report, TargetReport, text::figure};
-use crate::{driver::Options, usage::SATURATED};
+use crate::{driver::Options, usage::SATURATED, workload::Tables};
 use serde::{Deserialize, Serialize};
 
 /// A run may end this far behind its schedule: a share of its time, and at least what timers and the scheduler account for.
@@ -56,6 +56,7 @@ pub fn notes(target: &TargetReport, report: &Report) -> Vec<String> {
         notes.extend(tester_limit(target));
         notes.extend(server_limit(target));
     }
+    notes.extend(idle_cores(target, report));
     if let Some(rate) = report.rate.filter(|_| target.schedule.rate_missed && target.operations > 0) {
         let service_ms: f64 = target.latencies.iter().map(|it| it.service.mean * it.count as f64).sum();
         let mean_ms = service_ms / target.operations as f64;
@@ -67,6 +68,13 @@ pub fn notes(target: &TargetReport, report: &Report) -> Vec<String> {
         }
     }
     notes
+}
+
+/// A client on a core of an embedded node uses only the rows of that core.
+fn idle_cores(target: &TargetReport, report: &Report) -> Option<String> {
+    let (clients, cores) = (report.clients as u64, target.usage.servers.first()?.cores?);
+    let is_local = target.usage.testers.first()?.includes_server && report.workload.tables() == Tables::Rows;
+    (is_local && clients < cores).then(|| format!("only {clients} of {cores} cores had a client: raise --clients"))
 }
 
 fn tester_limit(target: &TargetReport) -> Option<String> {

@@ -3,7 +3,7 @@
 use super::{KindLatencies, NodeReport, Report, TargetReport, differences, kind_latencies, output::Saved, sweep::Step};
 use crate::{
     outages::{Unavailability, Window},
-    statistics::{ErrorCount, Interval, Latencies, add_encoded, encode, histogram, milliseconds},
+    statistics::{ErrorCount, Interval, Latencies, add_encoded},
 };
 use std::collections::BTreeMap;
 
@@ -107,6 +107,7 @@ pub fn merge(files: &[Saved], partial: bool) -> Result<Report, String> {
 fn sum(parts: &[Part<'_>]) -> Result<TargetReport, String> {
     let start = parts.iter().map(Part::start).fold(f64::MAX, f64::min);
     let mut all = TargetReport {
+        replication: parts[0].target.replication.clone(),
         version: parts[0].target.version.clone(),
         measured_s: parts.iter().map(Part::end).fold(start, f64::max) - start,
         latencies: latencies(parts)?,
@@ -232,13 +233,7 @@ fn series(parts: &[Part<'_>], start: f64, seconds: f64) -> Result<Vec<Interval>,
         }
     }
     for (interval, encoded) in merged.iter_mut().zip(encoded) {
-        let (mut all, mut by_kind) = (histogram(2), BTreeMap::new());
-        for (kind, encoded) in encoded {
-            add_encoded(by_kind.entry(kind).or_insert_with(|| histogram(2)), encoded)?;
-        }
-        by_kind.values().for_each(|it| all += it);
-        [interval.p50_ms, interval.p99_ms] = [0.5, 0.99].map(|it| milliseconds(all.value_at_quantile(it)));
-        interval.histograms = by_kind.into_iter().map(|(kind, sum)| (kind.clone(), encode(&sum))).collect();
+        interval.set_latencies(encoded)?;
     }
     Ok(merged)
 }

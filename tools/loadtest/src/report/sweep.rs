@@ -3,7 +3,7 @@
 use super::{
     Report, TargetReport, curve, html,
     output::Document,
-    percentiles,
+    percentile, percentiles, summary,
     text::{self, counted, figure},
 };
 use crate::statistics::{add_encoded, histogram};
@@ -175,10 +175,12 @@ impl Curve {
     }
 
     pub fn table(&self) -> String {
+        table::render(&self.rows(), true)
+    }
+
+    pub fn rows(&self) -> Vec<Vec<String>> {
         let head = ["load", "runs", "operations/s", "p50 ms", "p99 ms", "failed", "tester %", "busiest core %"];
-        let rows: Vec<_> =
-            [head.map(String::from).to_vec()].into_iter().chain(self.points.iter().map(Point::row)).collect();
-        table::render(&rows, true)
+        [head.map(String::from).to_vec()].into_iter().chain(self.points.iter().map(Point::row)).collect()
     }
 }
 
@@ -229,7 +231,7 @@ impl Document for Sweep {
         for (curve, target) in self.curves.iter().zip(&first.targets) {
             let servers: Vec<_> =
                 target.usage.servers.iter().map(|it| vec![it.node.clone(), text::hardware(it)]).collect();
-            text.push_str(&format!("\n{} on {} ({})\n", first.workload.name(), target.target, target.version));
+            text.push_str(&text::title(first, target));
             text.push_str(&format!("{}\n{}", table::render(&servers, false), curve.table()));
         }
         for failed in self.runs.iter().filter(|run| !run.is_right() || run.is_barren()) {
@@ -239,12 +241,23 @@ impl Document for Sweep {
     }
 
     fn html(&self) -> String {
-        let mut plots = curve::of_steps(&self.curves);
+        let (mut figures, mut plots) = (String::new(), curve::of_steps(&self.curves));
+        for (target, curve) in self.curves.iter().enumerate() {
+            figures += &summary::table(&format!("Result: {}", curve.name), &curve.rows());
+            let lines = curve.points.iter().filter_map(|Point { step, .. }| {
+                percentile::line(
+                    step.to_string(),
+                    repeats(&self.runs, target, *step).into_iter().flat_map(|it| &it.latencies),
+                )
+            });
+            plots += &percentile::plot(&curve.name, &Vec::from_iter(lines));
+        }
+        figures += &summary::setup(&self.runs[0]);
         for (number, run) in (1..).zip(&self.runs) {
             let (step, text) = (Step::of(run), html::escape(&run.text()));
             plots.push_str(&format!("<details><summary>Run {number}: {step}</summary><pre>{text}</pre></details>"));
         }
-        html::page(self.runs[0].workload.name(), &self.verdict, &self.notes, &plots, &self.text())
+        html::page(self.runs[0].workload.name(), &self.verdict, &figures, &self.notes, &plots, &self.text())
     }
 
     fn runs(&self) -> &[Report] {

@@ -145,3 +145,23 @@ fn a_sweep_groups_its_repeats() {
     assert_eq!(sweep.html().matches("<circle").count(), 4);
     assert_eq!(Spread::of([1.0, 5.0, 3.0]).deviation, 2.0);
 }
+
+#[test]
+fn only_replication_that_is_known_to_differ_is_a_difference() {
+    let file = |flags: &str, mode: Option<&str>| {
+        let options = mode.into_iter().flat_map(|mode| [("replication", mode), ("replication_factor", "3")]);
+        let replication = options.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        Saved { name: "f".into(), runs: vec![report(flags, TargetReport { replication, ..reads(10, 1) })] }
+    };
+    assert_eq!(file("", Some("multi")).runs[0].settings["replication"], "multi");
+    for (flags, mode, differs) in [
+        ("", None, false),
+        ("--replication raft", None, false),
+        ("--replication raft", Some("raft"), false),
+        ("--replication multi", None, true),
+        ("", Some("multi"), true),
+    ] {
+        let notes = Comparison::new(vec![file(flags, mode), file("", Some("raft"))]).notes.concat();
+        assert_eq!(notes.contains("replication"), differs, "{flags} {mode:?}: {notes}");
+    }
+}

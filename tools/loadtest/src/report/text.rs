@@ -4,6 +4,7 @@ use super::{Percentiles, Report, TargetReport};
 use crate::{
     operation::Kind,
     outages::Unavailability,
+    replication,
     usage::{Core, Server},
     verify::Verification,
     workload::Workload,
@@ -58,8 +59,24 @@ pub fn hardware(server: &Server) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
+/// As "multi, replication_factor 3, conflict lww"; empty if it is unknown.
+pub fn table_options(target: &TargetReport) -> String {
+    let [mode, others @ ..] = replication::OPTIONS;
+    let others = others.into_iter().filter_map(|name| Some(format!("{name} {}", target.replication.get(name)?)));
+    target.replication.get(mode).cloned().into_iter().chain(others).collect::<Vec<_>>().join(", ")
+}
+
+/// The heading of a target, with its replication unless the settings of the report have that.
+pub fn title(report: &Report, target: &TargetReport) -> String {
+    let mut text = format!("\n{} on {} ({})\n", report.workload.name(), target.target, target.version);
+    if target.replication.iter().any(|(name, value)| report.settings.get(name) != Some(value)) {
+        text.push_str(&format!("replication {}\n", table_options(target)));
+    }
+    text
+}
+
 /// A line for each tester, each node and each of its cores.
-fn usage(target: &TargetReport) -> Vec<Vec<String>> {
+pub fn usage(target: &TargetReport) -> Vec<Vec<String>> {
     let row = |name: &str, cpu_s: Option<f64>, busy: Option<f64>, remark: String| {
         let each = cpu_s.filter(|_| target.operations > 0).map(|cpu_s| cpu_s * 1e6 / target.operations as f64);
         let cell = |value: Option<f64>, digits: usize| value.map(|it| format!("{it:.digits$}")).unwrap_or_default();
@@ -74,9 +91,10 @@ fn usage(target: &TargetReport) -> Vec<Vec<String>> {
     for server in &target.usage.servers {
         let gap = if server.cpu_s.is_none() { "; restarted or unreachable" } else { "" };
         rows.push(row(&server.node, server.cpu_s, None, hardware(server) + gap));
-        rows.extend(
-            server.by_core.iter().map(|it| row(&format!("  core {}", it.core), None, Some(it.busy), classes(it))),
-        );
+        for core in &server.by_core {
+            let cpu = core.cpu.map(|cpu| format!(" on CPU {cpu}")).unwrap_or_default();
+            rows.push(row(&format!("  core {}{cpu}", core.core), None, Some(core.busy), classes(core)));
+        }
     }
     if target.usage.servers.is_empty() {
         rows.push(row("server", None, None, "not reported".into()));
@@ -93,7 +111,7 @@ fn classes(core: &Core) -> String {
 fn render_target(report: &Report, target: &TargetReport) -> String {
     let pace = report.rate.map_or("closed loop".into(), |rate| format!("open loop at {rate}/s"));
     let early = if target.interrupted { ", ended early" } else { "" };
-    let mut text = format!("\n{} on {} ({})\n", report.workload.name(), target.target, target.version);
+    let mut text = title(report, target);
     let clients = counted(report.clients as u64, "client");
     text.push_str(&format!("{clients}, {pace}, {:.1} s measured{early}", target.measured_s));
     if report.workload != Workload::Script {
@@ -182,7 +200,7 @@ fn totals(target: &TargetReport) -> Vec<Vec<String>> {
 }
 
 /// In a closed loop the response and service latencies are the same, and get one line.
-fn latencies(target: &TargetReport, is_open_loop: bool) -> Vec<Vec<String>> {
+pub fn latencies(target: &TargetReport, is_open_loop: bool) -> Vec<Vec<String>> {
     let head = ["latency in ms", "", "count", "per s", "failed", "mean", "p50", "p90", "p99", "p99.9", "max"];
     let mut rows = vec![head.map(String::from).to_vec()];
     let mut failed = target.failed_by_kind.clone();
@@ -203,7 +221,7 @@ fn latencies(target: &TargetReport, is_open_loop: bool) -> Vec<Vec<String>> {
 
 fn latency_row(cells: [&str; 5], percentiles: &Percentiles) -> Vec<String> {
     let Percentiles { mean, p50, p90, p99, p999, max } = *percentiles;
-    let figures = [mean, p50, p90, p99, p999, max].map(|value| format!("{value:.3}"));
+    let figures = [mean, p50, p90, p99, p999, max].map(fraction);
     cells.into_iter().map(String::from).chain(figures).collect()
 }
 
@@ -249,5 +267,10 @@ fn per_second(value: f64) -> String {
 
 /// As many digits as mean something.
 pub fn figure(value: f64) -> String {
-    if value >= 100.0 { format!("{value:.0}") } else { format!("{value:.3}") }
+    if value >= 100.0 { format!("{value:.0}") } else { fraction(value) }
+}
+
+/// Three decimals, or more for the milliseconds of a shard-local call.
+fn fraction(value: f64) -> String {
+    if value > 0.0 && value < 0.01 { format!("{value:.5}") } else { format!("{value:.3}") }
 }

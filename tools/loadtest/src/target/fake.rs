@@ -144,6 +144,10 @@ impl Fake {
     fn write(&self, state: &mut State, operation: &Operation) -> Result<Answer, Failure> {
         state.writes += 1;
         let number = state.writes;
+        let answer = match operation {
+            Operation::Claim => self.read(state, &Operation::Scan { from: 0, rows: 1 }),
+            _ => None,
+        };
         if let (true, Operation::Insert { id }) = (self.fault == Fault::Diverge(number), operation) {
             state.divergent.push(format!(r#"{{"id": {id}, "version": 0}}"#));
         } else if self.fault != Fault::LoseWrite(number) {
@@ -152,7 +156,7 @@ impl Fake {
         match self.fault {
             Fault::LoseAnswer(at) if at == number => Err(Failure::new("lost", "no answer").unknown().reconnect()),
             Fault::DoRefused(at) if at == number => Err(Failure::new("23514", "no")),
-            _ => Ok(Answer::Written(1)),
+            _ => Ok(answer.unwrap_or(Answer::Written(1))),
         }
     }
 
@@ -169,6 +173,7 @@ impl Fake {
             Operation::WriteBatch { ids, version } => {
                 state.rows.extend(ids.iter().map(|id| (*id, (*version, payload(*id, *version)))))
             }
+            Operation::Claim => drop(state.rows.pop_first()),
             Operation::Increment { id } => state.rows.entry(*id).or_default().0 += 1,
             Operation::Load { from, to } => state.rows.extend((*from..*to).map(|id| (id, (0, payload(id, 0))))),
             Operation::Transfer { id, source, destination, amount } => {

@@ -103,11 +103,11 @@ mod tests {
         ];
         for scheme in ["postgresql", "http", "https", "distdb", "etcd", "mysql"] {
             for rest in rests {
-                let shown =
-                    Target::parse(&format!("{scheme}://{rest}")).map_or_else(|error| error, |target| target.name());
+                let shown = Target::parse(&format!("{scheme}://{rest}"), &Default::default())
+                    .map_or_else(|error| error, |target| target.name());
                 assert!(!shown.contains("sec") && !shown.contains("ret"), "{shown}");
             }
         }
-        assert_eq!(Target::parse("https://me:secret@h:1").expect("valid").name(), "https://h:1");
+        assert_eq!(Target::parse("https://me:secret@h:1", &Default::default()).expect("valid").name(), "https://h:1");
     }
 }

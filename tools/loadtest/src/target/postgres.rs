@@ -170,9 +170,9 @@ impl Session {
 
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
         let (content, number) = (self.plan.content, |id: u64| id as i64);
-        let is_counter = self.plan.workload.tables() == Tables::Counters;
+        let tables = self.plan.workload.tables();
         match operation {
-            Operation::Read { id } if is_counter => self.read_counter(*id).await.map(Answer::Row),
+            Operation::Read { id } if tables == Tables::Counters => self.read_counter(*id).await.map(Answer::Row),
             Operation::Increment { id } => self.increment(*id).await,
             Operation::ReadBatch { ids } => batch::read(self, ids).await,
             Operation::WriteBatch { ids, version } => batch::write(self, ids, *version).await,
@@ -180,7 +180,7 @@ impl Session {
             Operation::Insert { id } if self.plan.in_records => self.update(*id, 0).await,
             Operation::Insert { id } => {
                 let payload = content.payload(*id, 0);
-                let statement = self.prepared(sql::INSERT).await?;
+                let statement = self.prepared(if tables == Tables::Jobs { sql::ENQUEUE } else { sql::INSERT }).await?;
                 self.written(self.client.execute(&statement, &[&number(*id), &payload]).await)
             }
             Operation::Update { id, version } => self.update(*id, *version).await,
@@ -189,7 +189,7 @@ impl Session {
                 self.update(*id, *version).await?;
                 Ok(Answer::Row(row))
             }
-            Operation::Scan { from, rows } if !is_counter && !self.plan.in_records => {
+            Operation::Scan { from, rows } if tables == Tables::Rows && !self.plan.in_records => {
                 let statement = self.prepared(sql::SCAN).await?;
                 let rows = self.client.query(&statement, &[&number(*from), &i64::from(*rows)]).await;
                 let rows = rows.map_err(|cause| failure(&cause))?;
@@ -201,6 +201,7 @@ impl Session {
                 // COPY into a multi-leader table is not atomic.
                 copied.map(Answer::Written).map_err(|it| if plan.replication.is_multi() { it.partial() } else { it })
             }
+            Operation::Claim => self.claim().await,
             Operation::Aggregate => self.aggregate().await,
             Operation::Transfer { .. } => self.transfer(operation).await,
             Operation::Tpcc(transaction) => tpcc::execute(self, transaction).await,
@@ -274,6 +275,13 @@ impl Session {
             Ok(rows) => Err(Failure::new("answer", format!("{rows} rows were written instead of one"))),
             Err(cause) => Err(failure(&cause)),
         }
+    }
+
+    async fn claim(&mut self) -> Result<Answer, Failure> {
+        let statement = self.prepared(sql::CLAIM).await?;
+        let rows = self.client.query(&statement, &[]).await.map_err(|cause| failure(&cause))?;
+        let jobs = rows.iter().map(|job| Ok(Row { id: unsigned(job, 0)?, version: 0, payload: get(job, 1)? }));
+        jobs.collect::<Result<_, Failure>>().map(Answer::Rows)
     }
 
     async fn aggregate(&mut self) -> Result<Answer, Failure> {
@@ -356,6 +364,7 @@ fn write_line(chunk: &mut String, plan: &Plan, id: u64) {
             let (a, b, c) = plan.content.fact(id);
             writeln!(chunk, "{id}\t{a}\t{b}\t{c}")
         }
+        Tables::Jobs => writeln!(chunk, "{id}\t{}", plan.content.payload(id, 0)),
         Tables::Counters => writeln!(chunk, "{id}\t0"),
         Tables::Bank => writeln!(chunk, "{id}\t{BALANCE_START}"),
     };

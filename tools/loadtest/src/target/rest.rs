@@ -156,7 +156,7 @@ impl Session {
             Operation::Read { id } if self.plan.in_records || self.plan.has_crdts() => {
                 self.get(id).await.map(Answer::Row)
             }
-            Operation::Insert { id } => self.put(id, 0).await,
+            Operation::Insert { id } if self.plan.in_records => self.put(id, 0).await,
             Operation::Update { id, version } => self.put(id, version).await,
             Operation::ReadUpdate { id, version } => {
                 let row = self.get(id).await?;

@@ -56,7 +56,7 @@ pub fn analysis(plan: &Plan) -> Option<String> {
 
 /// The rows of one INSERT while loading.
 pub fn insert_rows(plan: &Plan) -> u64 {
-    let payload = if plan.workload.tables() == Tables::Rows { plan.content.value_bytes } else { 0 };
+    let payload = if plan.workload.tables().have_payloads() { plan.content.value_bytes } else { 0 };
     (INSERT_BYTES / (payload + 100)).max(1) as u64
 }
 
@@ -78,6 +78,7 @@ fn insertion(plan: &Plan, ids: impl Iterator<Item = u64>, version: u64) -> Strin
         _ if plan.has_crdts() => format!("('{}', '', 0)", records::key(id)),
         _ if plan.in_records => format!("('{}', '', '{}')", records::key(id), records::value(content, id, version)),
         Tables::Rows => format!("({id}, {version}, '{}')", content.payload(id, version)),
+        Tables::Jobs => format!("({id}, '{}')", content.payload(id, 0)),
         Tables::Counters => format!("({id}, 0)"),
         Tables::Bank => format!("({id}, {BALANCE_START})"),
         Tables::Facts => {
@@ -115,6 +116,11 @@ fn text(plan: &Plan, operation: &Operation) -> Result<String, Failure> {
     Ok(match *operation {
         Operation::Scan { from, rows } if plan.in_records || plan.has_crdts() => records::scan(plan, from, rows),
         Operation::Scan { from, rows } if is_counter => bind(sql::COUNTERS, &[from, rows.into()]),
+        Operation::Scan { from, rows } if plan.workload.tables() == Tables::Jobs => {
+            bind(sql::JOBS, &[from, rows.into()])
+        }
+        Operation::Insert { id } => insertion(plan, id..id + 1, 0),
+        Operation::Claim => sql::CLAIM.into(),
         Operation::Read { id } if is_counter => bind(sql::COUNTER, &[id]),
         Operation::Increment { id } => bind(sql::INCREMENT, &[id]),
         Operation::ReadBatch { ref ids } if plan.in_records => {
@@ -144,12 +150,15 @@ fn answer(plan: &Plan, operation: &Operation, rows: &TextRows) -> Result<Answer,
     let row = |values: &Vec<String>| match &values[..] {
         [key, value] if plan.in_records => records::scanned(key, value),
         [key, count] if plan.has_crdts() => records::counter(records::id(key.as_bytes())?, count.as_bytes()),
+        [id, payload] if plan.workload.tables() == Tables::Jobs => {
+            Ok(Row { id: id.parse().map_err(|_| malformed(values))?, version: 0, payload: payload.clone() })
+        }
         [id, count] => records::counter(id.parse().map_err(|_| malformed(values))?, count.as_bytes()),
         _ => Err(malformed(values)),
     };
     Ok(match operation {
         Operation::Read { .. } => Answer::Row(rows.first().map(row).transpose()?),
-        Operation::Scan { .. } | Operation::ReadBatch { .. } => {
+        Operation::Scan { .. } | Operation::ReadBatch { .. } | Operation::Claim => {
             Answer::Rows(rows.iter().map(row).collect::<Result<Vec<Row>, _>>()?)
         }
         Operation::Aggregate => {

@@ -48,7 +48,7 @@ fn the_inputs_have_the_standard_mix() {
 
 async fn run_and_damage(url: &str) {
     let plan = Arc::new(flags("--warehouses 2 --shrink 100").plan(Workload::Tpcc, 4).unwrap());
-    let cluster = Arc::new(Cluster::parse(&[url.into()]).unwrap());
+    let cluster = Arc::new(Cluster::parse(&[url.into()], &Default::default()).unwrap());
     let (tpcc, target) = (plan.tpcc.as_ref().unwrap(), cluster.target(0));
     target.set_up(&plan, &|_| {}).await.unwrap();
     checks::begin(tpcc, target).await.unwrap();

@@ -17,7 +17,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, clap::Args)]
 pub struct Flags {
-    /// Rows to load, as 5000 or 1M (bank: accounts; tpcc: warehouses) [default: as loaded, or else depends on the workload]
+    /// Rows to load, as 5000 or 1M (bank: accounts; queue: jobs; tpcc: warehouses) [default: as loaded, or else depends on the workload]
     #[arg(long, visible_alias = "warehouses", value_parser = units::count)]
     rows: Option<u64>,
     /// For a quick run of tpcc: divide the standard's numbers of items, customers and orders by this
@@ -143,8 +143,11 @@ impl Flags {
         };
         flags.replication.check()?;
         let plan = flags.plan(workload, clients)?.divided(data.loaded, self.generator);
-        if workload == Workload::Tpcc && plan.replication.may_diverge() {
-            return Err("tpcc cannot check tables that may lose commits: give --sync-followers 1".into());
+        if matches!(workload, Workload::Tpcc | Workload::Queue) && plan.replication.may_diverge() {
+            return Err(format!(
+                "{} cannot check tables that may lose commits: give --sync-followers 1",
+                workload.name()
+            ));
         }
         let batch_max = (BATCH_BYTES_MAX / plan.content.value_bytes.max(1)).max(1);
         if self.batch as usize > batch_max {
@@ -154,12 +157,12 @@ impl Flags {
     }
 
     fn check(&self, workload: Workload, clients: usize) -> Result<(), String> {
-        use Workload::{Bank, Counter, ScanAggregate, Script, Tpcc, YcsbF};
+        use Workload::{Bank, Counter, Queue, ScanAggregate, Script, Tpcc, YcsbF};
         let (name, has_mix, is_script) = (workload.name(), workload.read_ratio_default().is_some(), workload == Script);
         if self.replication.mode.is_some() || is_script {
             self.replication.check()?;
         }
-        if matches!(workload, Bank | Tpcc) && self.replication.is_multi() {
+        if matches!(workload, Bank | Tpcc | Queue) && self.replication.is_multi() {
             return Err(format!("{name} needs transactions, which --replication multi does not have"));
         }
         let (own_rows, own_tables) = ("it has its own rows and choices", "scripts run on your own tables");
@@ -179,7 +182,8 @@ impl Flags {
             ),
             (self.value_bytes.is_some() && matches!(workload, Tpcc | Script), "--value-bytes", own_rows),
             (self.value_bytes.is_some() && workload == Counter, "--value-bytes", "a counter has no payload"),
-            (self.distribution.is_some() && matches!(workload, Tpcc | Script), "--distribution", own_rows),
+            (self.distribution.is_some() && matches!(workload, Tpcc | Script | Queue), "--distribution", own_rows),
+            (self.generator.is_some() && workload == Queue, "--generator", "one tester must see every claim"),
             (is_script && self.rows.is_some(), "--rows", own_tables),
             (is_script && self.copy_rows.is_some(), "--copy-rows", own_tables),
             (is_script && self.replication.mode.is_some(), "--replication", own_tables),

@@ -1,6 +1,6 @@
 //! The options with which a data set was loaded. They are stored beside it, so that a run need not repeat them.
 
-use super::{Plan, Tables, flags::spelling};
+use super::{Plan, flags::spelling};
 use crate::replication::{Mode, Replication};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -26,7 +26,7 @@ pub struct Manifest {
 impl Manifest {
     pub fn of(plan: &Plan) -> Manifest {
         let (has_payload, mode) =
-            (plan.workload.tables() == Tables::Rows && plan.tpcc.is_none(), plan.replication.mode);
+            (plan.workload.tables().have_payloads() && plan.tpcc.is_none(), plan.replication.mode);
         Manifest {
             data_set: plan.data_set().into(),
             rows: plan.rows,

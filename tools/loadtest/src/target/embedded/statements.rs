@@ -16,7 +16,7 @@ impl RunsSql for Session {
     async fn run_sql(&mut self, text: &str) -> Result<TextRows, Failure> {
         let text = text.to_string();
         if !text.starts_with("BEGIN") {
-            return self.call(move |client| client.query(&text, &[])?.iter().map(integers).collect()).await;
+            return self.call(move |client| client.query(&text, &[])?.iter().map(texts).collect()).await;
         }
         let result = self.call(move |client| client.execute_script(&text)).await;
         if let Err(failure) = &result {
@@ -47,7 +47,8 @@ impl Session {
     }
 }
 
-/// The tables that this target reaches by SQL hold only integers.
-fn integers(row: &Row) -> distdb::Result<Vec<String>> {
-    (0..row.values().len()).map(|column| row.get_at::<i64>(column).map(|number| number.to_string())).collect()
+/// The tester's queries return only integers and text.
+fn texts(row: &Row) -> distdb::Result<Vec<String>> {
+    let text = |column| row.get_at::<i64>(column).map(|it| it.to_string()).or_else(|_| row.get_at::<String>(column));
+    (0..row.values().len()).map(text).collect()
 }

@@ -1,4 +1,4 @@
-//! Rows as keys and values, each call on the core that owns the key.
+//! Rows as keys and values, and the scans and loads of a range of them, which lies on all cores.
 //!
 //! A key is the row's number, 8 bytes, big end first; a value is its version, 8 bytes, then the payload. Each core has a
 //! task that takes calls from a bounded queue and answers each when it is done, so that many are under way at once and
@@ -30,15 +30,12 @@ const BATCH_ROWS: u64 = 200;
 
 /// What a core is asked.
 enum Call {
-    Get(u64),
-    Put(u64, Vec<u8>),
     Batch(Vec<(u64, Vec<u8>)>),
     /// The first rows from a number on, of one partition.
     Scan(PartitionId, u64, usize),
 }
 
 enum Reply {
-    Value(Option<Row>),
     Done,
     Rows(Vec<Row>),
 }
@@ -51,7 +48,7 @@ struct Envelope {
 /// The way to all cores.
 #[derive(Clone)]
 pub struct Store {
-    cores: Vec<Sender<Envelope>>,
+    cores: Arc<Vec<Sender<Envelope>>>,
     layout: Arc<RecordLayout>,
     /// The core of each bucket. Nothing moves them during a run.
     owners: Arc<Vec<ShardId>>,
@@ -86,16 +83,20 @@ impl Store {
             })?;
             cores.push(sender);
         }
-        Ok(Store { cores, layout: Arc::new(layout), owners: Arc::new(owners) })
+        Ok(Store { cores: Arc::new(cores), layout: Arc::new(layout), owners: Arc::new(owners) })
     }
 
     pub fn session(&self, plan: &Arc<Plan>) -> Session {
         Session { store: self.clone(), plan: plan.clone() }
     }
 
-    fn partition(&self, id: u64) -> PartitionId {
+    pub fn has_buckets(&self, core: ShardId) -> bool {
+        self.owners.contains(&core)
+    }
+
+    pub fn owner_of(&self, id: u64) -> ShardId {
         // It fails only for keys that are too long.
-        self.layout.bucket_of(&id.to_be_bytes()).unwrap_or_default()
+        self.owner(self.layout.bucket_of(&id.to_be_bytes()).unwrap_or_default())
     }
 
     fn owner(&self, partition: PartitionId) -> ShardId {
@@ -127,16 +128,7 @@ async fn serve(shard: Shard, mut receiver: Receiver<Envelope>) {
 
 async fn answer(shard: &Shard, call: Call) -> DistdbResult<Reply> {
     match call {
-        Call::Get(id) => {
-            let found = shard.local_get_with(&id.to_be_bytes(), |value| decode(id, value)).await?;
-            found.transpose().map(Reply::Value)
-        }
-        Call::Put(id, value) => shard.local_put(&id.to_be_bytes(), &value).await.map(|()| Reply::Done),
-        Call::Batch(rows) => {
-            let keys: Vec<[u8; 8]> = rows.iter().map(|(id, _)| id.to_be_bytes()).collect();
-            let changes = keys.iter().zip(&rows).map(|(key, (_, value))| (key.as_slice(), Some(value.as_slice())));
-            shard.local_batch(changes).await.map(|()| Reply::Done)
-        }
+        Call::Batch(rows) => write(shard, &rows).await.map(|()| Reply::Done),
         Call::Scan(partition, from, rows_max) => {
             let mut rows = Vec::new();
             let mut broken = None;
@@ -153,11 +145,18 @@ async fn answer(shard: &Shard, call: Call) -> DistdbResult<Reply> {
     }
 }
 
-fn encode(version: u64, payload: &str) -> Vec<u8> {
-    [&version.to_be_bytes(), payload.as_bytes()].concat()
+/// Writes rows of this core atomically.
+pub async fn write(shard: &Shard, rows: &[(u64, Vec<u8>)]) -> DistdbResult<()> {
+    let keys: Vec<[u8; 8]> = rows.iter().map(|(id, _)| id.to_be_bytes()).collect();
+    let changes = keys.iter().zip(rows).map(|(key, (_, value))| (key.as_slice(), Some(value.as_slice())));
+    shard.local_batch(changes).await
 }
 
-fn decode(id: u64, value: &[u8]) -> DistdbResult<Row> {
+pub fn encode(plan: &Plan, id: u64, version: u64) -> Vec<u8> {
+    [&version.to_be_bytes(), plan.content.payload(id, version).as_bytes()].concat()
+}
+
+pub fn decode(id: u64, value: &[u8]) -> DistdbResult<Row> {
     let wrong = || Error::corrupt(format!("the value of row {id} was never written"));
     let (version, payload) = value.split_first_chunk::<8>().ok_or_else(wrong)?;
     let payload = std::str::from_utf8(payload).map_err(|_| wrong())?.to_string();
@@ -167,46 +166,17 @@ fn decode(id: u64, value: &[u8]) -> DistdbResult<Row> {
 impl Session {
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
         match *operation {
-            Operation::Read { id } => self.get(id).await.map(Answer::Row),
-            Operation::Insert { id } => self.put(id, 0).await,
-            Operation::Update { id, version } => self.put(id, version).await,
-            Operation::ReadUpdate { id, version } => {
-                let row = self.get(id).await?;
-                self.put(id, version).await?;
-                Ok(Answer::Row(row))
-            }
             Operation::Scan { from, rows } => self.scan(from, rows as usize).await.map(Answer::Rows),
             Operation::Load { from, to } => self.load(from, to).await.map(|()| Answer::Written(to - from)),
-            Operation::ReadBatch { ref ids } => {
-                let rows = futures_util::future::try_join_all(ids.iter().map(|id| self.get(*id))).await?;
-                Ok(Answer::Rows(rows.into_iter().flatten().collect()))
-            }
-            Operation::WriteBatch { ref ids, version } => {
-                self.put_all(ids, version).await.map(|()| Answer::Written(ids.len() as u64))
-            }
             _ => Err(Failure::new("0A000", "rows have no such operation")),
         }
     }
 
-    async fn get(&self, id: u64) -> Result<Option<Row>, Failure> {
-        match self.store.call(self.store.owner(self.store.partition(id)), Call::Get(id)).await? {
-            Reply::Value(row) => Ok(row),
-            _ => Err(Failure::new("answer", "not a value")),
-        }
-    }
-
-    async fn put(&self, id: u64, version: u64) -> Result<Answer, Failure> {
-        let value = encode(version, &self.plan.content.payload(id, version));
-        let owner = self.store.owner(self.store.partition(id));
-        self.store.call(owner, Call::Put(id, value)).await.map(|_| Answer::Written(1))
-    }
-
     /// Writes rows in batches of those that lie on one core, all cores at once.
-    async fn put_all(&self, ids: &[u64], version: u64) -> Result<(), Failure> {
+    async fn put_all(&self, ids: std::ops::Range<u64>) -> Result<(), Failure> {
         let mut batches: BTreeMap<ShardId, Vec<(u64, Vec<u8>)>> = BTreeMap::new();
-        for &id in ids {
-            let owner = self.store.owner(self.store.partition(id));
-            batches.entry(owner).or_default().push((id, encode(version, &self.plan.content.payload(id, version))));
+        for id in ids {
+            batches.entry(self.store.owner_of(id)).or_default().push((id, encode(&self.plan, id, 0)));
         }
         let calls = batches.into_iter().map(|(owner, batch)| self.store.call(owner, Call::Batch(batch)));
         Failure::of_parts(futures_util::future::join_all(calls).await)
@@ -215,7 +185,7 @@ impl Session {
     async fn load(&self, from: u64, to: u64) -> Result<(), Failure> {
         let step = BATCH_ROWS * self.store.cores.len() as u64;
         for first in (from..to).step_by(step as usize) {
-            self.put_all(&Vec::from_iter(first..(first + step).min(to)), 0).await.map_err(Failure::partial)?;
+            self.put_all(first..(first + step).min(to)).await.map_err(Failure::partial)?;
         }
         Ok(())
     }

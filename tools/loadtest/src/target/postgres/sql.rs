@@ -16,6 +16,10 @@ pub const NOTE: &str = "INSERT INTO loadtest_transfers (id, source, destination,
 pub const ACCOUNTS: &str = "SELECT id, balance FROM loadtest_accounts WHERE id >= $1 ORDER BY id LIMIT $2";
 pub const TRANSFERS: &str =
     "SELECT id, source, destination, amount FROM loadtest_transfers WHERE id >= $1 ORDER BY id LIMIT $2";
+pub const ENQUEUE: &str = "INSERT INTO loadtest_jobs (id, payload) VALUES ($1, $2)";
+pub const CLAIM: &str = "DELETE FROM loadtest_jobs \
+    WHERE id = (SELECT id FROM loadtest_jobs ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING id, payload";
+pub const JOBS: &str = "SELECT id, payload FROM loadtest_jobs WHERE id >= $1 ORDER BY id LIMIT $2";
 /// The sum of bigint is numeric; as text it needs no decimal type here.
 pub const SUM: &str = "SELECT sum(balance) FROM loadtest_accounts";
 
@@ -24,6 +28,7 @@ pub fn table_names(tables: Tables) -> &'static [&'static str] {
         Tables::Rows => &["loadtest_rows"],
         Tables::Counters => &["loadtest_counters", "kv.loadtest_counters"],
         Tables::Facts => &["loadtest_facts"],
+        Tables::Jobs => &["loadtest_jobs"],
         Tables::Bank => &["loadtest_accounts", "loadtest_transfers"],
     }
 }
@@ -34,6 +39,7 @@ pub fn creations(tables: Tables) -> &'static [&'static str] {
             &["CREATE TABLE loadtest_rows (id bigint PRIMARY KEY, version bigint NOT NULL, payload text NOT NULL)"]
         }
         Tables::Counters => &["CREATE TABLE loadtest_counters (id bigint PRIMARY KEY, hits bigint NOT NULL)"],
+        Tables::Jobs => &["CREATE TABLE loadtest_jobs (id bigint PRIMARY KEY, payload text NOT NULL)"],
         Tables::Facts => &["CREATE TABLE loadtest_facts \
                             (id bigint PRIMARY KEY, a integer NOT NULL, b bigint NOT NULL, c integer NOT NULL)"],
         Tables::Bank => &[
@@ -48,6 +54,7 @@ pub fn copy_statement(tables: Tables) -> &'static str {
     match tables {
         Tables::Rows => "COPY loadtest_rows (id, version, payload) FROM STDIN",
         Tables::Counters => "COPY loadtest_counters (id, hits) FROM STDIN",
+        Tables::Jobs => "COPY loadtest_jobs (id, payload) FROM STDIN",
         Tables::Facts => "COPY loadtest_facts (id, a, b, c) FROM STDIN",
         Tables::Bank => "COPY loadtest_accounts (id, balance) FROM STDIN",
     }
