@@ -43,18 +43,19 @@ fn check_constraints_use_indexes(nodes: &[&Node], first: &mut Client, second: &m
     run(second, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM child");
     run(first, "DELETE FROM child");
     let scans = |client: &mut Client, text: &str| {
-        // An automatic ANALYZE may scan the table during some attempts.
-        (0..5).all(|_| {
-            let before = total(nodes, "skipped_versions_total");
-            run(client, &format!("BEGIN; {text}; ROLLBACK"));
-            total(nodes, "skipped_versions_total") >= before + 500
-        })
+        // Only the first scan steps over a deleted row.
+        run(client, "INSERT INTO child SELECT NULL FROM generate_series(1, 500)");
+        run(client, "DELETE FROM child");
+        let before = total(nodes, "skipped_versions_total");
+        run(client, &format!("BEGIN; {text}; ROLLBACK"));
+        total(nodes, "skipped_versions_total") >= before + 500
     };
     let change = "INSERT INTO child SELECT id, id FROM parent; DELETE FROM parent";
-    assert!(!scans(first, change), "without statistics");
+    // An automatic ANALYZE may scan the table during some attempts.
+    assert!((0..5).any(|_| !scans(first, change)), "without statistics");
     run(first, "ANALYZE child");
-    assert!(!scans(first, change), "with the statistics of an empty table");
-    assert!(scans(first, "SELECT * FROM child"));
+    assert!((0..5).any(|_| !scans(first, change)), "with the statistics of an empty table");
+    assert!((0..5).any(|_| scans(first, "SELECT * FROM child")));
     run(second, "COMMIT");
 }
 

@@ -35,7 +35,7 @@ fn an_emptied_queue_stops_costing_reads_with_vacuum_and_without() {
     reader.batch_execute("BEGIN; SELECT count(*) FROM jobs").unwrap();
     client.batch_execute("DELETE FROM jobs WHERE id < 100000000").unwrap();
     client.batch_execute("VACUUM jobs").unwrap();
-    assert!(skipped(client) >= 10_000, "an open snapshot keeps the rows");
+    assert!(figure(&node, "table_tombstones") >= 10_000, "an open snapshot keeps the rows");
     assert_eq!(reader.query_one("SELECT count(*) FROM jobs", &[]).unwrap().get::<_, i64>(0), 10_001);
     reader.batch_execute("COMMIT").unwrap();
     client.batch_execute("VACUUM FULL jobs").unwrap();

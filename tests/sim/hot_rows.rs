@@ -79,8 +79,8 @@ fn a_scan_passes_the_old_versions_of_a_row_in_one_step() {
             assert_eq!(rows, 500);
             lsm.statistics().skipped_entries - before
         };
-        // The control walks backward, over each version.
+        // There are 3,500 old versions.
         let (forward, backward) = (steps(Direction::Forward).await, steps(Direction::Backward).await);
-        assert!(forward < 700 && backward == 3500, "{forward} and {backward} steps");
+        assert!((500..700).contains(&forward) && (500..700).contains(&backward), "{forward} and {backward} steps");
     });
 }

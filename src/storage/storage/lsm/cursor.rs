@@ -6,18 +6,24 @@
 //! Forward, the first version seen of a key decides. Backward, versions of a key come oldest first, so the last one
 //! seen decides, and the walk is one key ahead of what it shows.
 //!
-//! Forward it jumps over the old versions in a memtable. Otherwise it seeks past the rest after a few.
-//! If it skipped more dead entries than it found live ones, it reports
+//! It jumps over the old versions in a memtable. Forward in an SSTable, it seeks past the rest after a few. It also seeks past the
+//! dead keys that earlier cursors have found (`gaps`, `survey`). If it skipped more dead entries than it found live ones, it reports
 //! the range to `cleanup` when it is dropped.
 //!
 //! Invariant: every key is shown once at most; an error is final.
+
+mod gaps;
+mod survey;
+
+pub use gaps::Gaps;
+pub use survey::Runs;
 
 use super::cleanup::{Cleanup, KEY_MAX};
 use super::deleted::Deleted;
 use super::file::Table;
 use super::memtable::MemoryCursor;
 use super::merge::{MemorySource, Merge, Source};
-use super::retention::{Retention, View};
+use super::retention::{Resolution, Retention, View};
 use super::run::{Reading, Walk};
 use super::segment::Segment;
 use super::spare::Spare;
@@ -25,8 +31,10 @@ use super::value::ValueRef;
 use super::version::Snapshot;
 use crate::base::time::Timestamp;
 use crate::error::{Error, Result};
+use gaps::Moment;
 use std::ops::Bound;
 use std::rc::Rc;
+use survey::{Progress, Survey};
 
 /// After this many old versions of a key a seek is cheaper than more steps. It also counts as this many skipped entries.
 const STEPS_PER_SEEK: u64 = 8;
@@ -66,15 +74,15 @@ pub struct Cursor {
     /// The other end.
     origin: Bound<Vec<u8>>,
     cleanup: Rc<Cleanup>,
-    spare: Rc<Spare>,
-    /// Old versions and tombstones passed, and entries given.
-    skipped: u64,
-    found: u64,
+    survey: Survey,
+    progress: Progress,
     direction: Direction,
     ended: bool,
     has_passed_newer: bool,
     /// Forward: what is left of `last_key` is older than what was decided on.
     decided: bool,
+    /// The current key has a version that is undecided or too new for the view, so it belongs in no gap.
+    is_changing: bool,
     /// Forward: other sources may have the key of the version looked at before. It is in `last_key` then.
     is_shared: bool,
     /// Forward: `drain` has moved on since the last step.
@@ -91,8 +99,12 @@ pub struct Cursor {
 
 /// Backward: the newest version seen so far of the key in `last_key`.
 struct Candidate {
-    /// `None` for a tombstone.
+    /// `None` for a tombstone, or if the view has seen no version yet.
     value: Option<ValueRef>,
+    /// Without a value: since when the key is dead.
+    since: Timestamp,
+    /// The entries that were skipped before this key.
+    skipped: u64,
 }
 
 impl Cursor {
@@ -113,17 +125,18 @@ impl Cursor {
         let has_passed_newer =
             !snapshot.deleted.is_empty() && !snapshot.deleted.seen_in(&range, Timestamp::MAX).is_empty();
         let (origin, limit) = if forward { range } else { (range.1, range.0) };
+        let reader = Moment { snapshot: view.snapshot, state: cleanup.gaps.state() };
         Cursor {
             merge,
-            spare,
+            survey: Survey::new(reader, &snapshot.active, forward, spare),
             view,
             retention,
             deleted,
             limit,
             origin,
             cleanup,
-            skipped: 0,
-            found: 0,
+            progress: Progress::default(),
+            is_changing: false,
             direction,
             ended: false,
             has_passed_newer,
@@ -164,8 +177,7 @@ impl Cursor {
 
     #[inline]
     fn try_forward(&mut self) -> Result<Step> {
-        if self.drained {
-            self.drained = false;
+        if std::mem::take(&mut self.drained) {
             self.note_drained();
         }
         let provisional = self.retention.provisional.borrow();
@@ -173,11 +185,11 @@ impl Cursor {
         loop {
             let walk = if old_versions < STEPS_PER_SEEK {
                 if self.is_shared && self.decided && old_versions == 0 {
-                    self.skipped += u64::from(self.merge.pass_hidden(&self.last_key)?);
+                    self.progress.skipped += u64::from(self.merge.pass_hidden(&self.last_key)?);
                 }
-                self.merge.step_forward(self.decided.then_some(&mut self.skipped))?
+                self.merge.step_forward(self.decided.then_some(&mut self.progress.skipped))?
             } else {
-                (old_versions, self.skipped) = (0, self.skipped + STEPS_PER_SEEK);
+                (old_versions, self.progress.skipped) = (0, self.progress.skipped + STEPS_PER_SEEK);
                 self.merge.skip_key()?
             };
             match walk {
@@ -196,7 +208,7 @@ impl Cursor {
             };
             self.is_shared = self.merge.is_shared();
             if same && self.decided {
-                (old_versions, self.skipped) = (old_versions + 1, self.skipped + 1);
+                (old_versions, self.progress.skipped) = (old_versions + 1, self.progress.skipped + 1);
                 continue;
             }
             old_versions = 0;
@@ -209,16 +221,26 @@ impl Cursor {
                 self.last_key.clear();
                 self.last_key.extend_from_slice(key);
             }
-            let Some(timestamp) = self.view.sees(written_at, &provisional) else {
-                self.has_passed_newer = true;
-                continue;
-            };
-            self.decided = true;
-            if is_live && !self.deleted.hides(key, timestamp) {
-                (self.timestamp, self.found) = (timestamp, self.found + 1);
+            self.is_changing &= same;
+            let seen = self.view.sees(written_at, &provisional);
+            self.decided = seen.is_some();
+            if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
+                self.survey.stop_at(key, self.progress);
+                (self.timestamp, self.progress.found) = (timestamp, self.progress.found + 1);
                 return Ok(Step::Entry);
             }
-            self.skipped += 1;
+            let is_final = is_final(seen, provisional.get(written_at));
+            self.has_passed_newer |= seen.is_none();
+            self.is_changing |= !is_final;
+            if self.is_changing {
+                self.survey.stop_at(key, self.progress);
+            } else if self.survey.enters_gap(&self.cleanup.gaps, key, self.progress) {
+                self.decided = false;
+                self.merge.skip_to(self.survey.target())?;
+            } else {
+                self.survey.pass(key, dead_since(&self.deleted, key, seen), self.progress);
+            }
+            self.progress.skipped += u64::from(is_final || seen.is_some());
         }
     }
 
@@ -237,13 +259,9 @@ impl Cursor {
         let mut old_versions = 0;
         loop {
             if !self.fresh {
-                // A provisional version may be invisible although it is older than the snapshot.
-                let walk = if old_versions < STEPS_PER_SEEK || !self.retention.provisional.borrow().is_empty() {
-                    self.merge.step()?
-                } else {
-                    (old_versions, self.skipped) = (0, self.skipped + STEPS_PER_SEEK);
-                    self.merge.skip_back_to(self.view.snapshot)?
-                };
+                let is_far = old_versions >= STEPS_PER_SEEK;
+                old_versions %= STEPS_PER_SEEK;
+                let walk = self.merge.step_back((&self.view, &self.retention.provisional.borrow()), is_far)?;
                 match walk {
                     Walk::Entry => self.fresh = true,
                     Walk::Load => return Ok(Step::Load),
@@ -262,28 +280,51 @@ impl Cursor {
                 self.ended = true;
                 return Ok(Step::End);
             }
-            if let Some(timestamp) = self.view.sees(source.timestamp(), &self.retention.provisional.borrow()) {
-                let is_there = source.is_live() && !self.deleted.hides(source.key(), timestamp);
-                let value = if is_there { source.hold(timestamp) } else { None };
-                let has_older = self.candidate.replace(Candidate { value }).is_some();
-                old_versions = if has_older { old_versions + 1 } else { 0 };
-                self.skipped += u64::from(has_older) + u64::from(!is_there);
-                self.last_key.clear();
-                self.last_key.extend_from_slice(source.key());
-            } else {
-                self.has_passed_newer = true;
-            }
             self.fresh = false;
+            let (key, written_at, is_live) = source.version();
+            if self.candidate.is_none() {
+                if self.survey.enters_gap(&self.cleanup.gaps, key, self.progress) {
+                    self.progress.skipped += 1;
+                    self.merge.skip_to(self.survey.target())?;
+                    continue;
+                }
+                (old_versions, self.is_changing) = (0, false);
+                key.clone_into(&mut self.last_key);
+            }
+            let first = Candidate { value: None, since: Timestamp::MIN, skipped: self.progress.skipped };
+            let (candidate, provisional) = (self.candidate.get_or_insert(first), self.retention.provisional.borrow());
+            let seen = self.view.sees(written_at, &provisional);
+            let is_final = is_final(seen, provisional.get(written_at));
+            self.is_changing |= !is_final;
+            let Some(timestamp) = seen else {
+                self.has_passed_newer = true;
+                self.progress.skipped += u64::from(is_final);
+                continue;
+            };
+            old_versions += 1;
+            self.progress.skipped += u64::from(candidate.value.take().is_some());
+            if is_live && !self.deleted.hides(key, timestamp) {
+                candidate.value = source.hold(timestamp);
+            } else {
+                candidate.since = dead_since(&self.deleted, key, seen);
+                self.progress.skipped += 1;
+            }
         }
     }
 
     /// Shows the candidate, if it is live; there is none afterwards.
     fn show(&mut self) -> bool {
-        let Some(value) = self.candidate.take().and_then(|candidate| candidate.value) else { return false };
+        let Some(Candidate { value, since, skipped }) = self.candidate.take() else { return false };
+        let before = Progress { skipped, ..self.progress };
+        match value.is_some() || self.is_changing {
+            true => self.survey.stop_at(&self.last_key, before),
+            false => self.survey.pass(&self.last_key, since, before),
+        }
+        let Some(value) = value else { return false };
         std::mem::swap(&mut self.shown_key, &mut self.last_key);
         self.timestamp = value.timestamp();
         self.shown = Some(value);
-        self.found += 1;
+        self.progress.found += 1;
         true
     }
 
@@ -299,8 +340,12 @@ impl Cursor {
         let is_within = |key: &[u8]| !is_beyond(limit, key, true);
         self.drained = true;
         let before = values.len();
-        self.decided = self.merge.drain((&self.view, &provisional), is_within, wanted, values, &mut self.skipped)?;
-        self.found += (values.len() - before) as u64;
+        // A short scan leaves dead keys to `try_next`, which knows the gaps.
+        let (seen_by, stops_at_dead) = ((&self.view, &*provisional), self.progress.is_short());
+        self.decided =
+            self.merge.drain(seen_by, is_within, wanted, values, &mut self.progress.skipped, stops_at_dead)?;
+        self.is_changing = !self.decided;
+        self.progress.found += (values.len() - before) as u64;
         Ok(())
     }
 
@@ -334,7 +379,7 @@ impl Cursor {
 
     fn passed(&mut self, segment: Segment) -> Segment {
         self.drained = true;
-        self.found += segment.rows() as u64;
+        self.progress.found += segment.rows() as u64;
         segment
     }
 
@@ -391,9 +436,17 @@ impl Cursor {
         self.timestamp
     }
 
-    fn report_skipped(&self) {
-        self.cleanup.skipped_total.update(|total| total + self.skipped);
-        if self.skipped < SKIPPED_REPORT_MIN.max(self.found) {
+    fn report_skipped(&mut self) {
+        let (gaps, mut dead) = (&self.cleanup.gaps, self.progress.skipped);
+        self.cleanup.skipped_total.update(|total| total + dead);
+        if self.survey.has_findings() {
+            let saved = self.survey.publish(gaps, &self.snapshot.active, self.progress, self.ended);
+            // Gaps free no space, and without writes only a cleanup does.
+            if saved > 0 && gaps.count_scan() {
+                dead += saved.min(u32::MAX.into());
+            }
+        }
+        if dead < SKIPPED_REPORT_MIN.max(self.progress.found) {
             return;
         }
         let forward = self.direction == Direction::Forward;
@@ -401,15 +454,32 @@ impl Cursor {
         let origin = key_of(&self.origin).unwrap_or(first);
         let reached = self.merge.current().filter(|_| !self.ended).map(Source::key);
         let reached = reached.or(key_of(&self.limit)).unwrap_or(last);
-        self.cleanup.note_skipped(origin.min(reached), origin.max(reached), self.skipped);
+        self.cleanup.note_skipped(origin.min(reached), origin.max(reached), dead);
     }
 }
 
 impl Drop for Cursor {
     fn drop(&mut self) {
         self.report_skipped();
-        self.spare.give_back(std::mem::take(&mut self.merge));
+        self.survey.spare.give_back(std::mem::take(&mut self.merge));
     }
+}
+
+/// Whether all later views agree with one that has `seen` a version, or has not.
+#[inline]
+fn is_final(seen: Option<Timestamp>, resolution: Option<Resolution>) -> bool {
+    match resolution {
+        Some(Resolution::Open) => false,
+        Some(Resolution::Aborted) => true,
+        Some(Resolution::Committed(_)) | None => seen.is_some(),
+    }
+}
+
+/// The first snapshot that surely finds no row in a version that is aborted, a tombstone, or in a deleted range.
+#[inline]
+fn dead_since(deleted: &Deleted, key: &[u8], seen: Option<Timestamp>) -> Timestamp {
+    let with_range = if deleted.is_empty() { None } else { deleted.last_over(key, Timestamp::MAX) };
+    seen.max(with_range).unwrap_or(Timestamp::MIN)
 }
 
 fn sees_all(view: &View, retention: &Retention) -> impl Fn(Timestamp, Timestamp) -> bool {

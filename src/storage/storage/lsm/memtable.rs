@@ -466,15 +466,37 @@ impl MemoryCursor {
         self.place = before.and_then(|position| tree.place(position));
     }
 
+    /// Goes back to a newer version of the current key that the view sees, if the leaf shows that there are newer ones or
+    /// `is_far` is set. Tells whether it has moved.
+    #[inline]
+    pub(super) fn retreat_in_key(&mut self, (view, provisional): (&View, &Provisional), is_far: bool) -> bool {
+        let tree = self.memtable.tree.borrow();
+        let newest = tree.newest_in_leaf(self.position);
+        let Some(place) = self.place.filter(|_| is_far || newest.is_some()) else { return false };
+        let here = self.memtable.entry(place);
+        let hides = |position: &Position| {
+            tree.place(*position).map(|place| self.memtable.entry(place)).is_some_and(|it| {
+                it.timestamp > here.timestamp && it.key == here.key && view.sees(it.timestamp, provisional).is_some()
+            })
+        };
+        let seek = || (here.timestamp < view.snapshot).then(|| tree.seek(&self.memtable, here.key, view.snapshot));
+        // From the first slot they may go on in other leaves.
+        let found = newest.filter(|it| !it.is_first_in_leaf() && hides(it)).or_else(|| seek().filter(hides));
+        let Some(position) = found else { return false };
+        (self.position, self.place) = (position, tree.place(position));
+        true
+    }
+
     /// Walks on, forward, over a piece of the memtable all of whose keys are `wanted`, standing behind a version that decided
     /// on its key. Gives the values that the view sees. Afterwards it stands on the last version passed, and the answer
-    /// is whether that one's key is decided on.
+    /// is whether that one's key is decided on. With `stops_at_dead` it ends before a tombstone or an unseen version.
     pub fn drain<'a>(
         &'a mut self,
         (view, provisional): (&View, &Provisional),
         wanted: impl Fn(&[u8]) -> bool,
         values: &mut Vec<&'a [u8]>,
         skipped: &mut u64,
+        stops_at_dead: bool,
     ) -> bool {
         let Some(place) = self.place else { return true };
         let tree = self.memtable.tree.borrow();
@@ -485,22 +507,27 @@ impl MemoryCursor {
         let (mut key, mut decided) = (self.memtable.entry(place).key, true);
         // The time last looked at, and whether it is seen: neighbours were often written together.
         let mut known = (Timestamp::MIN, view.sees(Timestamp::MIN, provisional).is_some());
-        let mut bytes = 0;
-        for (position, place) in tree.neighbours(here) {
+        let (mut bytes, mut neighbours) = (0, tree.neighbours(here));
+        while let Some((position, place)) = neighbours.next() {
             let entry = self.memtable.entry(place);
             // The caller decodes all that it is given, so long values are left for it to take one by one.
             bytes += entry.value.map_or(0, <[u8]>::len);
             if bytes > SHORT_BATCH_BYTES {
                 break;
             }
-            (self.position, self.place) = (position, Some(place));
             if decided && entry.key == key {
+                let Some(oldest) = tree.oldest_in_leaf(position) else { break };
+                (self.position, self.place, neighbours) = (oldest, tree.place(oldest), tree.neighbours(oldest));
                 *skipped += 1;
                 continue;
             }
             if entry.timestamp != known.0 {
                 known = (entry.timestamp, view.sees(entry.timestamp, provisional).is_some());
             }
+            if stops_at_dead && !(known.1 && entry.value.is_some()) {
+                break;
+            }
+            (self.position, self.place) = (position, Some(place));
             (key, decided) = (entry.key, known.1);
             *skipped += u64::from(entry.value.is_none());
             values.extend(entry.value.filter(|_| decided));

@@ -91,17 +91,31 @@ impl Source {
         }
     }
 
-    /// See [`Merge::skip_back_to`]. In an SSTable it is a plain step: a flush leaves few old versions.
-    fn skip_back_to(&mut self, snapshot: Timestamp) -> Result<Walk> {
+    /// See [`Merge::step_back`]. In an SSTable it is a plain step: a flush leaves few old versions.
+    #[inline]
+    fn step_back(&mut self, seen_by: (&View, &Provisional), is_far: bool) -> Result<Walk> {
         if let Source::Memory(source) = self
-            && let Some(place) = source.cursor.place()
-            && source.cursor.memtable().entry(place).timestamp <= snapshot
-            && source.seek_version(snapshot) == Walk::Entry
-            && source.cursor.place() != Some(place)
+            && source.cursor.retreat_in_key(seen_by, is_far)
         {
+            source.same_key = true;
             return Ok(Walk::Entry);
         }
         self.step()
+    }
+
+    /// See [`Merge::skip_to`]. [`Source::arrive`] must follow.
+    fn skip_to(&mut self, bound: &[u8]) -> Result<()> {
+        match self {
+            Source::Memory(source) => {
+                match source.forward {
+                    true => source.cursor.seek(bound, Timestamp::MAX),
+                    false => source.cursor.seek_before(Some((bound, Timestamp::MAX))),
+                }
+                (source.started, source.same_key) = (false, false);
+                Ok(())
+            }
+            Source::Run(run) => run.skip_to(bound),
+        }
     }
 
     /// Goes to the first entry, or to the one it waited for.
@@ -261,9 +275,24 @@ impl Merge {
         self.step_by(Source::skip_key)
     }
 
-    /// Backward: like `step`, but may pass versions of the current key that a newer one at or before `snapshot` hides.
-    pub fn skip_back_to(&mut self, snapshot: Timestamp) -> Result<Walk> {
-        self.step_by(|source| source.skip_back_to(snapshot))
+    /// Backward: like `step`, but may pass versions of the current key that a newer one hides from the view. `is_far` tells that the
+    /// key has many, so that a seek pays.
+    #[inline]
+    pub fn step_back(&mut self, seen_by: (&View, &Provisional), is_far: bool) -> Result<Walk> {
+        self.step_by(|source| source.step_back(seen_by, is_far))
+    }
+
+    /// Makes the next step go to the first key at or after `bound`, or, backward, to the last before it. The merge must stand on
+    /// a key that this passes.
+    pub fn skip_to(&mut self, bound: &[u8]) -> Result<()> {
+        while let Some(&top) = self.order.first()
+            && (self.sources[top as usize].key() < bound) == self.forward
+        {
+            self.sources[top as usize].skip_to(bound)?;
+            self.waiting.push(self.order.remove(0));
+        }
+        self.last = None;
+        Ok(())
     }
 
     #[inline(always)]
@@ -374,13 +403,14 @@ impl Merge {
         wanted: usize,
         values: &mut Vec<&'a [u8]>,
         skipped: &mut u64,
+        stops_at_dead: bool,
     ) -> Result<bool> {
         let Some((top, others)) = self.first_and_next_key() else { return Ok(true) };
         match top {
             Source::Run(run) => run.drain(seen_by, others, wanted, values).map(|()| true),
             Source::Memory(source) => {
                 let wanted = |key: &[u8]| others.is_none_or(|others| key < others) && is_within(key);
-                Ok(source.cursor.drain(seen_by, wanted, values, skipped))
+                Ok(source.cursor.drain(seen_by, wanted, values, skipped, stops_at_dead))
             }
         }
     }

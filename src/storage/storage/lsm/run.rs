@@ -5,6 +5,10 @@
 //!
 //! Invariant: between two calls the cursor stands on an entry, or is deferred, or waits for a block at `stage`, or is at its end.
 
+mod walk;
+
+pub use walk::{Reading, Walk};
+
 use super::ahead::Ahead;
 use super::cache::Content;
 use super::file::Table;
@@ -17,16 +21,6 @@ use crate::base::{sqlstate::SqlState, time::Timestamp};
 use crate::error::{Error, Result};
 use std::ops::Bound;
 use std::rc::Rc;
-
-/// What a step came to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Walk {
-    /// It stands on an entry.
-    Entry,
-    /// `load` first, then `resume`.
-    Load,
-    End,
-}
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Stage {
@@ -48,15 +42,6 @@ enum Goal {
     Edge,
     /// Forward: the first at or after `sought` with this time. Backward: the last before.
     Seek(Timestamp),
-}
-
-/// How much is fetched at once, and whether it goes into the cache.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Reading {
-    pub read_ahead_bytes: usize,
-    pub keep: bool,
-    /// Expect to read on: fetch ahead from the start.
-    pub eager: bool,
 }
 
 /// See the module.
@@ -208,6 +193,21 @@ impl RunCursor {
         self.loaded_index = self.index.block().map(|index| (self.table, self.part, index.clone()));
         self.seek(Some((&key, Timestamp::MIN)));
         self.resume()
+    }
+
+    /// Like [`RunCursor::seek`] for a bound that lies ahead, which is often in the current block.
+    pub fn skip_to(&mut self, bound: &[u8]) -> Result<()> {
+        let target = Some((bound, Timestamp::MAX));
+        if self.stage == Stage::Entry {
+            let found =
+                if self.forward { self.data.seek(bound, Timestamp::MAX) } else { self.data.seek_before(target) };
+            if found.map_err(self.data_damage())? {
+                return Ok(());
+            }
+            self.loaded_index = self.index.block().map(|index| (self.table, self.part, index.clone()));
+        }
+        self.seek(target);
+        Ok(())
     }
 
     /// Walks on over the current block where nothing needs to be decided: it lies within the limit and before every key of

@@ -13,6 +13,10 @@
 //! Invariants: entries are ordered by (key, newest first); all leaves are at the same depth; the first child of an inner
 //! node stands for everything below the second one's first entry, so its own head decides nothing.
 
+mod builder;
+
+pub use builder::Builder;
+
 use super::arena::Place;
 use super::head::{common_bytes, compare_start, head_of, partition_point};
 use super::memtable::Memtable;
@@ -68,6 +72,12 @@ pub struct Position {
     pub leaf: u32,
     slot: u32,
     generation: u64,
+}
+
+impl Position {
+    pub fn is_first_in_leaf(self) -> bool {
+        self.slot == 0
+    }
 }
 
 impl Default for Position {
@@ -314,6 +324,14 @@ impl Tree {
         ((slot as usize) < leaf.keys.len).then_some(Position { slot, ..position })
     }
 
+    /// The first version in the leaf of the key at a position, if that is known to be another.
+    #[inline]
+    pub fn newest_in_leaf(&self, position: Position) -> Option<Position> {
+        let leaf = self.leaves.get(position.leaf as usize).filter(|_| self.is_current(position))?;
+        let newer = leaf.has_older.checked_shl(u64::BITS - position.slot)?.leading_ones();
+        (newer > 0).then_some(Position { slot: position.slot - newer, ..position })
+    }
+
     /// The entry before; `position` may stand behind the last.
     pub fn previous(&self, position: Position) -> Option<Position> {
         let Some(leaf) = self.leaves.get(position.leaf as usize) else { return self.last() };
@@ -399,47 +417,6 @@ fn run_of(key: &[u8]) -> usize {
     /// 2^64 divided by the golden ratio: numbers that lie side by side, as those of partitions do, end up far apart.
     const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
     (head_of(key, 0).wrapping_mul(SPREAD) >> (u64::BITS - RUNS.ilog2())) as usize
-}
-
-/// Makes a tree of entries that come in order, all different.
-#[derive(Default)]
-pub struct Builder {
-    tree: Tree,
-    /// The leaf that is being filled.
-    keys: Keys,
-    /// The first entry and the number of each leaf.
-    leaves: Vec<(Place, u32)>,
-    entries: usize,
-}
-
-impl Builder {
-    /// Adds the next entry.
-    pub fn push(&mut self, memtable: &Memtable, place: Place) {
-        if self.keys.len == FAN_OUT {
-            self.end_leaf(memtable);
-        }
-        self.keys.places[self.keys.len] = Some(place);
-        self.keys.len += 1;
-        self.entries += 1;
-    }
-
-    fn end_leaf(&mut self, memtable: &Memtable) {
-        let keys = std::mem::take(&mut self.keys);
-        self.leaves.extend(self.tree.add_leaf(memtable, keys));
-    }
-
-    /// The tree, and the number of its entries.
-    pub fn finish(mut self, memtable: &Memtable) -> (Tree, usize) {
-        self.end_leaf(memtable);
-        let (mut tree, mut below) = (self.tree, self.leaves);
-        tree.last_leaf = (tree.leaves.len() as u32).saturating_sub(1);
-        while below.len() > 1 {
-            below = below.chunks(FAN_OUT).map(|children| tree.add_inner(memtable, children)).collect();
-            tree.height += 1;
-        }
-        tree.root = below.first().map_or(0, |(_, root)| *root);
-        (tree, self.entries)
-    }
 }
 
 /// The inner nodes from the root down, with the slot taken in each. Deep enough for any memtable that fits 32-bit places.

@@ -73,8 +73,9 @@ fn a_memtable_of_live_rows_is_left_alone() {
         write_rows(&lsm, 1, 0..20_000, Some(b"row"), 2);
         write_rows(&lsm, 1, 0..2000, None, 3);
         options.retention.horizon.set(Timestamp(3));
+        assert_eq!(rows_and_skips(&lsm, 3, Direction::Forward).await, (18_000, 4000));
         for _ in 0..30 {
-            assert_eq!(rows_and_skips(&lsm, 3, Direction::Forward).await, (18_000, 4000));
+            assert_eq!(rows_and_skips(&lsm, 3, Direction::Forward).await, (18_000, 1));
             env.sleep(Duration::from_secs(2)).await;
         }
         assert_eq!(lsm.statistics().flushes, 0);

@@ -6,6 +6,7 @@ mod conflicts;
 mod crash;
 mod damage;
 mod deleted;
+mod gaps;
 mod golden;
 mod hints;
 mod long;

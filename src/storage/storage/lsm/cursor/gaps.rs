@@ -1,0 +1,334 @@
+//! The gaps of a tree: key ranges in which scans have found only dead entries. Later scans seek past them.
+//!
+//! They are a cache in memory. No version is removed, so lookups, conflict checks, `latest` and compaction see all as before.
+//!
+//! Invariants: in a gap, no key is live at `since` or has a later or undecided version, so every write cuts its key out. The gaps of
+//! an index are ordered and disjoint. An index is named by the first eight bytes of its keys.
+
+use crate::base::time::Timestamp;
+use crate::storage::lsm::head::{common_bytes, head_of};
+use std::cell::{Cell, RefCell};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+/// The memory of one tree's gaps.
+const BYTES_MAX: usize = 256 << 10;
+/// Up to so many adjacent gaps stay apart. One joined gap would be too new for a reader that is a single delete behind.
+const CHAIN_MAX: usize = 8;
+/// After so many splits without a scan, a write keeps only one side of a gap, so that refilling a table stays cheap.
+const SPLITS_MAX: u32 = 256;
+/// After so many writes without a scan that meets them, the gaps of an index are forgotten.
+const WRITES_MAX: u32 = 1 << 16;
+/// The assumed entries of the narrow side of a split.
+const NARROW_ENTRIES: u64 = 4;
+/// A tree counts as idle after so many scans over gaps without a write.
+const IDLE_SCANS: u32 = 4;
+
+/// A reader's snapshot and the number of the tree's state that it holds, or the least of each that a gap is valid for.
+#[derive(Clone, Copy)]
+pub struct Moment {
+    pub snapshot: Timestamp,
+    /// An earlier state may have rows that compaction had removed when the gap was found.
+    pub state: u64,
+}
+
+/// The keys in `start..end`.
+#[derive(Clone)]
+pub struct Gap {
+    start: Vec<u8>,
+    end: Vec<u8>,
+    since: Moment,
+    /// An estimate of the steps that it saves.
+    entries: u64,
+    /// Evictions since its last use.
+    age: u32,
+}
+
+impl Gap {
+    pub fn new(start: &[u8], end: &[u8], since: Moment, entries: u64) -> Gap {
+        Gap { start: start.to_vec(), end: end.to_vec(), since, entries, age: 0 }
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Gap>() + self.start.capacity() + self.end.capacity()
+    }
+
+    fn serves(&self, reader: Moment) -> bool {
+        self.since.snapshot <= reader.snapshot && self.since.state <= reader.state
+    }
+
+    fn worth(&self) -> u64 {
+        self.entries.checked_shr(self.age).unwrap_or(0)
+    }
+
+    /// Its bounds in the order in which a scan meets them.
+    fn bounds(&self, forward: bool) -> (&[u8], &[u8]) {
+        if forward { (&self.start, &self.end) } else { (&self.end, &self.start) }
+    }
+
+    /// Guesses its entries before and after a key. Serial keys split a gap near one bound again and again.
+    fn entries_around(&self, key: &[u8]) -> (u64, u64) {
+        match common_bytes(&self.start, key).cmp(&common_bytes(key, &self.end)) {
+            Ordering::Greater => (self.entries.min(NARROW_ENTRIES), self.entries),
+            Ordering::Less => (self.entries, self.entries.min(NARROW_ENTRIES)),
+            Ordering::Equal => (self.entries.div_ceil(2), self.entries.div_ceil(2)),
+        }
+    }
+}
+
+/// Makes `bound` the key, or the first possible key after it.
+pub fn set_bound(bound: &mut Vec<u8>, key: &[u8], is_after: bool) {
+    bound.clear();
+    bound.reserve_exact(key.len() + 1);
+    bound.extend_from_slice(key);
+    bound.extend(is_after.then_some(0_u8));
+}
+
+/// The gaps of one index.
+#[derive(Default)]
+struct IndexGaps {
+    gaps: Vec<Gap>,
+    /// Both count from the last scan that met a gap.
+    writes: u32,
+    splits: u32,
+}
+
+impl IndexGaps {
+    fn find(&self, key: &[u8]) -> Option<usize> {
+        // A queue is mostly written behind all its gaps.
+        self.gaps.last().filter(|last| key < last.end.as_slice())?;
+        let at = self.gaps.partition_point(|gap| gap.end.as_slice() <= key);
+        (self.gaps[at].start.as_slice() <= key).then_some(at)
+    }
+
+    /// Takes a key out of the gap that has it.
+    fn cut(&mut self, at: usize, key: &[u8]) {
+        let gap = &mut self.gaps[at];
+        let (before, after) = gap.entries_around(key);
+        let (has_before, has_after) = (gap.start != key, gap.end.split_last() != Some((&0, key)));
+        if has_before && has_after && self.splits < SPLITS_MAX {
+            let first = Gap::new(&gap.start, key, gap.since, before);
+            set_bound(&mut gap.start, key, true);
+            (gap.entries, self.splits) = (after, self.splits + 1);
+            self.gaps.insert(at, first);
+        } else if has_after && (!has_before || after >= before) {
+            set_bound(&mut gap.start, key, true);
+        } else if has_before {
+            set_bound(&mut gap.end, key, false);
+        } else {
+            self.gaps.remove(at);
+        }
+    }
+
+    /// Adds a gap in place of what it overlaps.
+    fn add(&mut self, new: Gap) {
+        let from = self.gaps.partition_point(|gap| gap.end <= new.start);
+        let to = self.gaps.partition_point(|gap| gap.start < new.end);
+        let rest = |gap: &Gap, start: &[u8], end: &[u8]| {
+            (start < end).then(|| Gap::new(start, end, gap.since, gap.entries.saturating_sub(new.entries).max(1)))
+        };
+        let before = self.gaps[from..to].first().and_then(|gap| rest(gap, &gap.start, &new.start));
+        let after = self.gaps[from..to].last().and_then(|gap| rest(gap, &new.end, &gap.end));
+        self.gaps.splice(from..to, before.into_iter().chain([new]).chain(after));
+        self.shorten_chain(from);
+        (self.writes, self.splits) = (0, 0);
+    }
+
+    /// Joins adjacent gaps around one until at most `CHAIN_MAX` are left.
+    fn shorten_chain(&mut self, at: usize) {
+        let is_break = |next: &usize| self.gaps[next - 1].end != self.gaps[*next].start;
+        let from = (1..=at).rev().find(is_break).unwrap_or(0);
+        let to = (at + 1..self.gaps.len()).find(is_break).unwrap_or(self.gaps.len());
+        for to in (from + CHAIN_MAX + 1..=to).rev() {
+            let first = from + cheapest_join(&self.gaps[from..to]);
+            let second = self.gaps.remove(first + 1);
+            let gap = &mut self.gaps[first];
+            gap.since.snapshot = gap.since.snapshot.max(second.since.snapshot);
+            gap.since.state = gap.since.state.max(second.since.state);
+            (gap.end, gap.entries, gap.age) = (second.end, gap.entries.saturating_add(second.entries), 0);
+        }
+    }
+}
+
+/// The first of the two neighbours to join. A reader between their times loses the older one, which matters the less, the more
+/// entries are too new for that reader anyway.
+fn cheapest_join(chain: &[Gap]) -> usize {
+    let loss = |at: &usize| {
+        let (first, second) = (&chain[*at], &chain[at + 1]);
+        let (older, newer) = match first.since.snapshot.cmp(&second.since.snapshot) {
+            Ordering::Less => (first, second),
+            Ordering::Greater => (second, first),
+            Ordering::Equal => return 0,
+        };
+        let later = chain.iter().filter(|gap| gap.since.snapshot > newer.since.snapshot);
+        older.entries.saturating_mul(256) / later.map(|gap| gap.entries).fold(1, u64::saturating_add)
+    };
+    (0..chain.len() - 1).min_by_key(loss).unwrap_or(0)
+}
+
+/// See the module.
+#[derive(Default)]
+pub struct Gaps {
+    indexes: RefCell<BTreeMap<u64, IndexGaps>>,
+    /// Has the bit of each index with gaps, so that most others need no lookup.
+    filter: Cell<u64>,
+    /// At least their memory: it is only counted exactly when it passes the bound.
+    bytes: Cell<usize>,
+    /// Numbers the tree's states.
+    state: Cell<u64>,
+    /// The first state since which all new versions are in the active memtable.
+    traced_state: Cell<u64>,
+    idle_scans: Cell<u32>,
+}
+
+#[inline]
+fn bit_of(index: u64) -> u64 {
+    1 << (index.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 58)
+}
+
+impl Gaps {
+    /// False if the key's index has no gaps.
+    #[inline]
+    pub fn may_have(&self, key: &[u8]) -> bool {
+        self.filter.get() != 0 && self.filter.get() & bit_of(head_of(key, 0)) != 0
+    }
+
+    /// The number of the tree's current state.
+    pub fn state(&self) -> u64 {
+        self.state.get()
+    }
+
+    /// The tree has other memtables or SSTables now.
+    pub fn note_new_state(&self, has_new_memtable: bool) {
+        self.state.update(|state| state + 1);
+        if has_new_memtable {
+            self.traced_state.set(self.state.get());
+        }
+    }
+
+    /// Whether the active memtable of that state has all versions that were added since.
+    pub fn is_traced(&self, state: u64) -> bool {
+        state >= self.traced_state.get()
+    }
+
+    /// The next state gains versions that bypass the active memtable. `touches` tells whether any may lie between two keys.
+    pub fn note_load(&self, touches: impl Fn(&[u8], &[u8]) -> bool) {
+        self.traced_state.set(self.state.get() + 1);
+        self.retain(|gap| !touches(&gap.start, &gap.end));
+    }
+
+    /// A version of a key is written.
+    #[inline]
+    pub fn note_write(&self, key: &[u8]) {
+        if self.may_have(key) {
+            self.cut(key);
+        }
+    }
+
+    #[inline(never)]
+    fn cut(&self, key: &[u8]) {
+        let mut indexes = self.indexes.borrow_mut();
+        let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return };
+        self.idle_scans.set(0);
+        index.writes += 1;
+        if index.writes > WRITES_MAX {
+            index.gaps.clear();
+            drop(indexes);
+            self.retain(|_| true);
+        } else if let Some(at) = index.find(key) {
+            let most = index.gaps[at].bytes() + 2 * key.len();
+            index.cut(at, key);
+            drop(indexes);
+            self.grow(most);
+        }
+    }
+
+    pub fn add(&self, gap: Gap) {
+        // It may also divide another in two.
+        let (index, most) = (head_of(&gap.start, 0), 2 * gap.bytes());
+        self.indexes.borrow_mut().entry(index).or_default().add(gap);
+        self.filter.update(|filter| filter | bit_of(index));
+        self.grow(most);
+    }
+
+    /// If the key lies in a gap for this reader, calls `pass` with the gap's near bound, and with the far bound and the entries of
+    /// the adjacent gaps from there on.
+    pub fn follow(&self, key: &[u8], reader: Moment, forward: bool, pass: impl FnOnce(&[u8], &[u8], u64)) -> bool {
+        let mut indexes = self.indexes.borrow_mut();
+        let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return false };
+        let Some(first) = index.find(key).filter(|at| index.gaps[*at].serves(reader)) else { return false };
+        (index.writes, index.splits) = (0, 0);
+        let (gaps, mut last, mut entries) = (&mut index.gaps, first, 0_u64);
+        loop {
+            gaps[last].age = 0;
+            entries = entries.saturating_add(gaps[last].entries);
+            let (next, far) = (if forward { last + 1 } else { last.wrapping_sub(1) }, gaps[last].bounds(forward).1);
+            if !gaps.get(next).is_some_and(|gap| gap.serves(reader) && gap.bounds(forward).0 == far) {
+                pass(gaps[first].bounds(forward).0, far, entries);
+                return true;
+            }
+            last = next;
+        }
+    }
+
+    /// Counts a scan that used gaps, and tells whether several have run since the last write to an index with gaps.
+    pub fn count_scan(&self) -> bool {
+        self.idle_scans.update(|scans| scans.saturating_add(1));
+        self.idle_scans.get() >= IDLE_SCANS
+    }
+
+    fn grow(&self, bytes: usize) {
+        self.bytes.update(|sum| sum + bytes);
+        if self.bytes.get() > BYTES_MAX {
+            self.retain(|_| true);
+            while self.bytes.get() > BYTES_MAX / 4 * 3 {
+                self.evict();
+            }
+        }
+    }
+
+    /// Forgets the quarter that is worth least.
+    fn evict(&self) {
+        let mut worths =
+            Vec::from_iter(self.indexes.borrow().values().flat_map(|it| &it.gaps).map(Gap::worth).zip(0_usize..));
+        let quarter = worths.len() / 4;
+        let (least, mut number) = (*worths.select_nth_unstable(quarter).1, 0);
+        self.retain(|gap| {
+            let stays = (gap.worth(), number) > least;
+            (gap.age, number) = (gap.age.saturating_add(1), number + 1);
+            stays
+        });
+    }
+
+    fn retain(&self, mut stays: impl FnMut(&mut Gap) -> bool) {
+        let mut indexes = self.indexes.borrow_mut();
+        indexes.retain(|_, index| {
+            index.gaps.retain_mut(&mut stays);
+            index.gaps.shrink_to(2 * index.gaps.len());
+            !index.gaps.is_empty()
+        });
+        self.filter.set(indexes.keys().fold(0, |filter, index| filter | bit_of(*index)));
+        self.bytes.set(indexes.values().flat_map(|index| &index.gaps).map(Gap::bytes).sum());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_bounded_and_a_gap_in_use_stays() {
+        let (gaps, now) = (Gaps::default(), Moment { snapshot: Timestamp(1), state: 0 });
+        let key = |number: u64| [[1; 8], number.to_be_bytes()].concat();
+        gaps.add(Gap::new(&key(0), &key(5), now, 1000));
+        for number in 1..10_000 {
+            gaps.add(Gap::new(&key(10 * number), &key(10 * number + 5), now, 10));
+            gaps.note_write(&key(10 * number + 2));
+            assert!(gaps.follow(&key(1), now, true, |_, _, _| ()));
+        }
+        gaps.retain(|_| true);
+        assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.bytes.get()));
+        (0..=WRITES_MAX).for_each(|_| gaps.note_write(&key(7)));
+        assert!(!gaps.may_have(&key(1)));
+    }
+}

@@ -1,0 +1,206 @@
+//! One cursor's dealings with `gaps`: it notes the runs of dead keys that the cursor passes, and finds the known ones.
+//!
+//! The runs become gaps when the cursor is dropped. The cursor may have missed what was written while it was open, so those keys are
+//! read from the memtable and cut out again. If the memtable does not have them all, the runs are discarded.
+
+use super::gaps::{Gap, Gaps, Moment, set_bound};
+use crate::base::time::Timestamp;
+use crate::storage::lsm::{arena::Mark, head::head_of, memtable::Memtable, spare::Spare};
+use std::ops::Range;
+use std::rc::Rc;
+
+/// Until it has found so many rows a scan may be the poll of a queue, for which even short runs count.
+const SHORT_SCAN_ROWS: u64 = 256;
+/// A run of so many entries is worth a gap in any scan.
+const LONG_RUN_ENTRIES: u64 = 32;
+/// A long scan looks for a gap once a run has so many entries.
+const LOOKUP_ENTRIES: u64 = 8;
+/// Runs with fewer entries in all are left to a later scan.
+const NEW_ENTRIES_MIN: u64 = 4;
+/// The bounds of one scan's runs. A later scan notes the rest.
+const BOUND_BYTES_MAX: usize = 32 << 10;
+/// So many concurrent writes are cut out, and four more for each entry of the runs.
+const REPLAYED_WRITES: usize = 64;
+/// Larger buffers are not reused.
+const SPARE_BYTES_MAX: usize = 8 << 10;
+
+/// How far a cursor has come.
+#[derive(Clone, Copy, Default)]
+pub struct Progress {
+    /// Old versions, aborted ones and tombstones passed.
+    pub skipped: u64,
+    /// Entries given.
+    pub found: u64,
+}
+
+impl Progress {
+    pub fn is_short(self) -> bool {
+        self.found <= SHORT_SCAN_ROWS
+    }
+}
+
+/// A finished run. Its bounds are in `Runs::bounds`.
+struct Run {
+    start: Range<usize>,
+    end: Range<usize>,
+    since: Timestamp,
+    entries: u64,
+}
+
+/// The runs of one scan.
+#[derive(Default)]
+pub struct Runs {
+    finished: Vec<Run>,
+    bounds: Vec<u8>,
+    /// The current run: the bound at which it began, and its last key or its far bound.
+    near: Vec<u8>,
+    far: Vec<u8>,
+    has_keys: bool,
+    follows_gap: bool,
+    since: Timestamp,
+    skipped_before: u64,
+}
+
+impl Runs {
+    fn begin(&mut self, skipped: u64, follows_gap: bool) {
+        (self.has_keys, self.follows_gap, self.since, self.skipped_before) =
+            (false, follows_gap, Timestamp::MIN, skipped);
+    }
+
+    /// Ends the current run at the bound in `far`.
+    fn finish(&mut self, forward: bool, progress: Progress, meets_gap: bool) {
+        let (start, end) = if forward { (&self.near, &self.far) } else { (&self.far, &self.near) };
+        // Joining two gaps saves the step into the second.
+        let entries = progress.skipped - self.skipped_before + u64::from(self.follows_gap && meets_gap);
+        let saves_steps = entries > 1 || self.follows_gap || meets_gap;
+        let is_wanted = entries >= LONG_RUN_ENTRIES || progress.is_short() && saves_steps;
+        if is_wanted && start < end && self.bounds.len() < BOUND_BYTES_MAX {
+            let [start, end] = [start, end].map(|bound| {
+                self.bounds.extend_from_slice(bound);
+                self.bounds.len() - bound.len()..self.bounds.len()
+            });
+            self.finished.push(Run { start, end, since: self.since, entries });
+        }
+    }
+}
+
+/// See the module.
+pub struct Survey {
+    reader: Moment,
+    /// The end of the active memtable when the cursor was opened.
+    opened_at: Mark,
+    forward: bool,
+    is_in_run: bool,
+    /// The estimated entries of the gaps that were passed.
+    saved: u64,
+    runs: Option<Box<Runs>>,
+    pub spare: Rc<Spare>,
+}
+
+impl Survey {
+    #[inline]
+    pub fn new(reader: Moment, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
+        Survey { reader, opened_at: active.end(), forward, is_in_run: false, saved: 0, runs: None, spare }
+    }
+
+    /// The cursor passes a key that is dead from `since` on. Going forward, [`Survey::stop_at`] may still take that back.
+    /// `progress` does not count the key yet.
+    pub fn pass(&mut self, key: &[u8], since: Timestamp, progress: Progress) {
+        self.stop_at_other_index(key, progress);
+        let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
+        if !std::mem::replace(&mut self.is_in_run, true) {
+            set_bound(&mut runs.near, key, !self.forward);
+            runs.begin(progress.skipped, false);
+        }
+        set_bound(&mut runs.far, key, false);
+        (runs.has_keys, runs.since) = (true, runs.since.max(since));
+    }
+
+    /// The cursor has come to a key that is live, or may be for a later reader.
+    #[inline]
+    pub fn stop_at(&mut self, key: &[u8], progress: Progress) {
+        if self.is_in_run {
+            self.end_run(progress, |last| last != key);
+        }
+    }
+
+    fn stop_at_other_index(&mut self, key: &[u8], progress: Progress) {
+        if self.runs.as_ref().is_some_and(|runs| head_of(&runs.near, 0) != head_of(key, 0)) {
+            self.stop_at(key, progress);
+        }
+    }
+
+    #[inline(never)]
+    fn end_run(&mut self, progress: Progress, is_last_dead: impl FnOnce(&[u8]) -> bool) {
+        if std::mem::take(&mut self.is_in_run)
+            && let Some(runs) = self.runs.as_mut().filter(|runs| runs.has_keys)
+        {
+            if self.forward && is_last_dead(&runs.far) {
+                runs.far.push(0);
+            }
+            runs.finish(self.forward, progress, false);
+        }
+    }
+
+    /// Whether the key lies in a gap. If so, the cursor must count one step and go on from [`Survey::target`].
+    #[inline]
+    pub fn enters_gap(&mut self, gaps: &Gaps, key: &[u8], progress: Progress) -> bool {
+        gaps.may_have(key) && self.look_up(gaps, key, progress)
+    }
+
+    #[inline(never)]
+    fn look_up(&mut self, gaps: &Gaps, key: &[u8], progress: Progress) -> bool {
+        let run = self.runs.as_ref().filter(|_| self.is_in_run);
+        if !progress.is_short() && run.is_none_or(|run| progress.skipped - run.skipped_before < LOOKUP_ENTRIES) {
+            return false;
+        }
+        self.stop_at_other_index(key, progress);
+        gaps.follow(key, self.reader, self.forward, |near, far, entries| {
+            let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
+            if std::mem::replace(&mut self.is_in_run, true) {
+                set_bound(&mut runs.far, near, false);
+                runs.finish(self.forward, progress, true);
+            }
+            set_bound(&mut runs.near, far, false);
+            runs.begin(progress.skipped + 1, true);
+            self.saved = self.saved.saturating_add(entries);
+        })
+    }
+
+    /// The far bound of the gap that was just entered.
+    pub fn target(&self) -> &[u8] {
+        self.runs.as_ref().map_or(&[], |runs| runs.near.as_slice())
+    }
+
+    /// Whether the cursor has met any dead key.
+    #[inline]
+    pub fn has_findings(&self) -> bool {
+        self.runs.is_some()
+    }
+
+    /// Turns the runs into gaps, and returns the estimated entries that known gaps have saved.
+    pub fn publish(&mut self, gaps: &Gaps, active: &Memtable, progress: Progress, has_ended: bool) -> u64 {
+        self.end_run(progress, |_| has_ended);
+        let Some(mut runs) = self.runs.take() else { return 0 };
+        if progress.skipped.saturating_add(self.saved) < progress.found {
+            runs.finished.retain(|run| run.entries >= LONG_RUN_ENTRIES);
+        }
+        let entries: u64 = runs.finished.iter().map(|run| run.entries).sum();
+        if entries >= NEW_ENTRIES_MIN
+            && gaps.is_traced(self.reader.state)
+            && active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none()
+        {
+            for run in &runs.finished {
+                let (start, end) = (&runs.bounds[run.start.clone()], &runs.bounds[run.end.clone()]);
+                gaps.add(Gap::new(start, end, Moment { snapshot: run.since, ..self.reader }, run.entries));
+            }
+            active.since(self.opened_at).for_each(|written| gaps.note_write(written.key));
+        }
+        if runs.bounds.capacity() + runs.near.capacity() + runs.far.capacity() <= SPARE_BYTES_MAX {
+            runs.finished.clear();
+            runs.bounds.clear();
+            self.spare.give_back_dead_runs(runs);
+        }
+        self.saved
+    }
+}

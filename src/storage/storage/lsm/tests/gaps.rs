@@ -1,0 +1,259 @@
+//! Scans seek past the dead keys that earlier scans have found, and give the same rows.
+
+use super::{Random, open, row_key, scan, simulated, tiny, write_rows};
+use crate::base::{pack::Pack, time::Timestamp};
+use crate::env::Env;
+use crate::storage::log::LogPosition;
+use crate::storage::lsm::{Bulk, Cursor, DeletedRange, Direction, Lsm, Options, Resolution, View};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Bound, Range};
+use std::{path::Path, rc::Rc};
+
+const DIRECTIONS: [Direction; 2] = [Direction::Forward, Direction::Backward];
+
+/// The rows of storage 1, and the entries stepped over.
+async fn cost(lsm: &Lsm, at: u64, direction: Direction) -> (usize, u64) {
+    let before = lsm.statistics().skipped_entries;
+    (scan(lsm, 1, at, direction).await.len(), lsm.statistics().skipped_entries - before)
+}
+
+#[test]
+fn a_run_of_dead_keys_costs_one_step() {
+    for (spacing, flushes) in
+        [2, 3, 7, 40].into_iter().flat_map(|spacing| (0..3).map(move |flushes| (spacing, flushes)))
+    {
+        for first in DIRECTIONS {
+            simulated(|env| async move {
+                let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+                write_rows(&lsm, 1, 0..60 * spacing, Some(b"job"), 2);
+                if flushes > 0 {
+                    lsm.flush().await.unwrap();
+                }
+                (0..60).for_each(|row| write_rows(&lsm, 1, row * spacing + 1..(row + 1) * spacing, None, 3));
+                if flushes > 1 {
+                    lsm.flush().await.unwrap();
+                }
+                assert!(cost(&lsm, 3, first).await.1 >= 120 * (spacing - 1));
+                for direction in DIRECTIONS {
+                    assert_eq!(cost(&lsm, 3, direction).await, (60, 60), "{spacing} {flushes} {first:?} {direction:?}");
+                    assert_eq!(cost(&lsm, 2, direction).await.0 as u64, 60 * spacing);
+                }
+                assert_eq!(lsm.newest(&row_key(1, 1)).await.unwrap(), Some((Timestamp(3), false)));
+                lsm.close().await.unwrap();
+            });
+        }
+    }
+}
+
+/// The keys are those of an index on a priority and a serial number, so new jobs land between dead ones.
+#[test]
+fn a_poll_stays_cheap_when_newer_polls_have_overtaken_it() {
+    for (direction, priorities) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, 1), (direction, 3)]) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            let mut most = (0, 0);
+            for job in 5..2000 {
+                let row = ((job % priorities) << 32) + job;
+                write_rows(&lsm, 1, row..row + 1, Some(b"job"), 2 * job);
+                write_rows(&lsm, 1, row..row + 1, None, 2 * job + 1);
+                most.0 = most.0.max(cost(&lsm, 2 * job + 1, direction).await.1);
+                most.1 = most.1.max(cost(&lsm, 2 * job - 5, direction).await.1);
+            }
+            assert!(most.0 <= 10 && most.1 <= 100, "{direction:?}, {priorities} priorities: {most:?}");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+type Rows = BTreeMap<u64, Option<Vec<u8>>>;
+
+/// A tree, and what each snapshot must find in it.
+struct Model {
+    lsm: Lsm,
+    random: Random,
+    keys: u64,
+    now: u64,
+    /// The committed rows at the last few times.
+    states: VecDeque<(u64, Rows)>,
+    /// The version and the writes of the open transaction.
+    open: Option<(Timestamp, Rows)>,
+    /// Suspended scans, with the values that they still owe.
+    scans: Vec<(Cursor, VecDeque<Vec<u8>>)>,
+    /// The control: writes go to the memtable without cutting gaps.
+    keeps_gaps: bool,
+}
+
+/// Every other key is the first possible one after its neighbour, and the keys belong to several indexes.
+fn key(row: u64) -> Vec<u8> {
+    [row_key(1 + row as u32 / 70, row / 2), vec![0; row as usize % 2]].concat()
+}
+
+impl Model {
+    fn tick(&mut self) -> Timestamp {
+        self.now += 1;
+        Timestamp(self.now)
+    }
+
+    fn rows(&mut self, most: u64) -> Range<u64> {
+        let first = self.random.below(self.keys);
+        first..first + 1 + self.random.below(most)
+    }
+
+    fn writes(&mut self) -> Rows {
+        let is_live = self.random.one_in(2);
+        let rows = self.rows(if is_live { 6 } else { 25 });
+        let free = rows.filter(|row| self.open.as_ref().is_none_or(|(_, locked)| !locked.contains_key(row)));
+        free.map(|row| (row, is_live.then(|| format!("{row} {}", self.now).into_bytes()))).collect()
+    }
+
+    fn apply(&self, writes: &Rows, at: Timestamp) {
+        let keys = Vec::from_iter(writes.keys().map(|row| key(*row)));
+        let writes = keys.iter().map(Vec::as_slice).zip(writes.values().map(Option::as_deref));
+        match self.keeps_gaps {
+            true => writes.for_each(|(key, value)| self.lsm.engine().current().active.insert(key, at, value)),
+            false => self.lsm.apply(writes, at, LogPosition(at.0)),
+        }
+    }
+
+    fn commit(&mut self, writes: Rows) {
+        let mut rows = self.states[0].1.clone();
+        rows.extend(writes);
+        self.states.push_front((self.now, rows));
+        self.states.truncate(12);
+        self.lsm.engine().options.retention.horizon.set(Timestamp(self.states.back().unwrap().0));
+    }
+
+    fn resolve(&self, version: Timestamp, resolution: Resolution) {
+        self.lsm.engine().options.retention.provisional.borrow_mut().set(version, resolution);
+    }
+
+    /// Ends the open transaction, or begins one that spills, loads in bulk or arrives as SSTables.
+    async fn transact(&mut self, env: &Env) {
+        let at = self.tick();
+        match self.open.take() {
+            Some((version, _)) if self.random.one_in(2) => return self.resolve(version, Resolution::Aborted),
+            Some((version, writes)) => {
+                self.resolve(version, Resolution::Committed(at));
+                return self.commit(writes);
+            }
+            None => self.resolve(at, Resolution::Open),
+        }
+        let (writes, mut bulk, mut pack) = (self.writes(), Bulk::new(at), Pack::default());
+        writes.iter().for_each(|(row, value)| pack.push(&key(*row), value.as_deref(), false, *row));
+        bulk.take(pack).unwrap();
+        assert!(bulk.sort(env).await.is_none());
+        bulk.arrange(env).await;
+        match self.random.below(6) {
+            0 => drop(self.lsm.install(bulk)),
+            1 => {
+                for sstable in self.lsm.build_sstables(&bulk).await {
+                    self.lsm.ingest(sstable, at, LogPosition(at.0));
+                }
+                self.begin_scan();
+                self.lsm.flush().await.unwrap();
+            }
+            _ => self.apply(&writes, at),
+        }
+        self.open = Some((at, writes));
+    }
+
+    fn delete_range(&mut self) {
+        let (at, rows) = (self.tick(), self.rows(30));
+        let range = DeletedRange { start: key(rows.start).into(), end: key(rows.end).into(), at };
+        self.lsm.delete_range(Rc::new(range), [], LogPosition(at.0));
+        self.commit(rows.map(|row| (row, None)).collect());
+    }
+
+    /// A scan of an old or the newest snapshot.
+    fn begin_scan(&mut self) {
+        let age = if self.random.one_in(3) { self.random.below(self.states.len() as u64) } else { 0 };
+        let (at, rows) = self.states[age as usize].clone();
+        self.begin_scan_of(View::at(Timestamp(at)), &rows);
+    }
+
+    fn begin_scan_of(&mut self, view: View, rows: &Rows) {
+        let range = if self.random.one_in(2) { 0..2 * self.keys } else { self.rows(self.keys) };
+        let direction = DIRECTIONS[self.random.below(2) as usize];
+        let mut owed = Vec::from_iter(rows.range(range.clone()).filter_map(|(_, value)| value.clone()));
+        if direction == Direction::Backward {
+            owed.reverse();
+        }
+        let range = (Bound::Included(key(range.start)), Bound::Excluded(key(range.end)));
+        self.scans.push((self.lsm.cursor(view, range, direction), owed.into()));
+    }
+
+    /// Lets a scan go on, and suspends it again if it `stays`. False if it gives a wrong row.
+    async fn resume(&mut self, number: usize, stays: bool) -> bool {
+        let (mut cursor, mut owed) = self.scans.swap_remove(number);
+        for _ in 0..self.random.below(self.keys / 3) {
+            if !cursor.next().await.unwrap() {
+                return owed.is_empty();
+            }
+            let (first, mut more) = (cursor.value().to_vec(), Vec::new());
+            if self.random.one_in(2) {
+                cursor.drain(10, &mut more).unwrap();
+            }
+            if !std::iter::once(&first[..]).chain(more).all(|value| owed.pop_front().as_deref() == Some(value)) {
+                return false;
+            }
+        }
+        self.scans.extend(stays.then_some((cursor, owed)));
+        true
+    }
+
+    async fn step(&mut self, env: &Env) -> bool {
+        match self.random.below(100) {
+            0 => self.lsm.flush().await.unwrap(),
+            1 if self.open.is_none() => self.delete_range(),
+            2..10 if !self.keeps_gaps => self.transact(env).await,
+            10..14 => {
+                let Some((version, writes)) = self.open.clone() else { return true };
+                let rows = self.states[0].1.clone().into_iter().chain(writes).collect();
+                self.begin_scan_of(View { snapshot: Timestamp(self.now), own: Rc::from([version]) }, &rows);
+                return self.resume(self.scans.len() - 1, false).await;
+            }
+            14..40 => {
+                let (at, writes) = (self.tick(), self.writes());
+                self.apply(&writes, at);
+                self.commit(writes);
+            }
+            _ => {
+                if self.scans.len() < 3 {
+                    self.begin_scan();
+                }
+                let (number, stays) = (self.random.below(self.scans.len() as u64), !self.random.one_in(4));
+                return self.resume(number as usize, stays).await;
+            }
+        }
+        true
+    }
+}
+
+async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
+    let lsm = open(env, &Options { memtable_bytes: 256 << 10, ..tiny(Path::new("/lsm"), Rc::default(), seed) }).await;
+    // With many keys, scans become long ones.
+    let (keys, states) = (if seed.is_multiple_of(8) { 600 } else { 100 }, VecDeque::from([(1, Rows::new())]));
+    let mut model =
+        Model { lsm, random: Random(seed), keys, now: 2, states, open: None, scans: Vec::new(), keeps_gaps };
+    let rows = (0..keys).map(|row| (row, Some(key(row)))).collect();
+    model.apply(&rows, Timestamp(2));
+    model.commit(rows);
+    let mut agrees = true;
+    for _ in 0..1000 {
+        agrees = agrees && model.step(env).await;
+    }
+    model.lsm.close().await.unwrap();
+    agrees
+}
+
+#[test]
+fn scans_beside_writes_loads_and_compactions_give_the_rows_of_their_snapshots() {
+    for seed in 1..=24 {
+        simulated(|env| async move { assert!(agrees_with_model(&env, seed, false).await, "seed {seed}") });
+    }
+}
+
+#[test]
+fn a_write_that_leaves_its_gap_whole_is_caught() {
+    simulated(|env| async move { assert!(!agrees_with_model(&env, 1, true).await) });
+}
