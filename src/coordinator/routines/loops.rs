@@ -120,7 +120,9 @@ impl<'p> Source<'p> {
                 Source::Range { slot: *slot, next, last, step: if *is_reverse { -step } else { step } }
             }
             LoopKind::Query { into, rows } => {
-                Source::Rows { into, reader: Box::new(cursors::open_query(frame, rows, ALL_ROWS).await?) }
+                let mut reader = Box::new(cursors::open_query(frame, rows, ALL_ROWS).await?);
+                reader.lock_single_rows();
+                Source::Rows { into, reader }
             }
             LoopKind::Cursor { into, cursor, arguments } => {
                 Source::Rows { into, reader: Box::new(cursors::open_bound(frame, *cursor, arguments).await?) }

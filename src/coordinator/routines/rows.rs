@@ -71,6 +71,11 @@ impl RowReader {
         self.is_change && !matches!(&self.cursor.statement.body, Body::Write(plan) if plan.change.is_none())
     }
 
+    /// For a reader that may stop at any row: SKIP LOCKED then locks none ahead.
+    pub fn lock_single_rows(&mut self) {
+        self.cursor.query.iter_mut().for_each(|query| query.executor.want(1));
+    }
+
     /// The next row, as a record.
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Typed>> {
         loop {

@@ -303,6 +303,7 @@ async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usi
     let current = portal.current.clone();
     let (batch, run) = match portal.suspended.take() {
         Some(Run::Query(mut query)) => {
+            query.executor.want(rows_max as u64);
             let next = next_recorded(&mut session.execution(), &mut query, current.as_ref()).await;
             let next = next
                 .and_then(|batch| query.check_room(session.connection.core.shard.scratch().budget()).map(|()| batch));

@@ -7,6 +7,7 @@
 
 use super::{
     Step,
+    demand::ALL_ROWS,
     joined::{Joiner, Pass, Stretch},
     operator::{Environment, Operator},
     parts::{Part, Parts},
@@ -171,7 +172,7 @@ impl<C: Candidates> Join<C> {
         }
         match (&mut self.reading, side) {
             (None, Side::Left) => self.left.next(environment),
-            (None, Side::Right) => self.right.next(environment),
+            (None, Side::Right) => self.right.next_of_wanted(ALL_ROWS, environment),
             (Some(pair), Side::Left) => pair.left.next(environment),
             (Some(pair), Side::Right) => pair.right.next(environment),
         }
@@ -246,7 +247,7 @@ impl<C: Candidates> Join<C> {
 
     fn overflow(&mut self, environment: &mut Environment) -> Result<Option<Step>> {
         let Phase::Overflowing(writer) = &mut self.phase else { return Ok(None) };
-        match self.right.next(environment)? {
+        match self.right.next_of_wanted(ALL_ROWS, environment)? {
             Step::Batch(batch) => {
                 writer.push(&batch, &mut environment.spill, &mut environment.memory);
                 Ok(environment.is_spent().then(|| Step::Batch(Batch::default())))

@@ -33,6 +33,11 @@ impl LateralJoin {
         LateralJoin { outer, inner, lateral, batch, row: 0, has_rows: None, pending, joined: 0, held: 0 }
     }
 
+    /// Whether it has one outer row, and passes on the inner ones.
+    pub fn is_gate(&self) -> bool {
+        self.lateral.is_gate
+    }
+
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
         loop {
             if self.joined < self.pending.rows {

@@ -26,6 +26,11 @@ impl Limit {
         Ok(Limit { input, skip, left })
     }
 
+    /// The rows of the input that it takes to put out so many.
+    pub fn rows_needed(&self, wanted: u64) -> u64 {
+        self.skip.saturating_add(self.left.min(wanted))
+    }
+
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
         if self.left == 0 {
             return Ok(Step::Done);

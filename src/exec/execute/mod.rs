@@ -22,6 +22,7 @@ mod apply;
 pub(crate) mod batched_lateral;
 #[cfg(test)]
 mod budget_tests;
+mod demand;
 mod dense_keys;
 mod distinct;
 mod filter;
@@ -35,6 +36,7 @@ mod joined;
 mod keys;
 mod lateral;
 mod limit;
+mod lock_rows;
 mod lookup_join;
 mod loop_join;
 mod measure;
@@ -171,7 +173,19 @@ impl Executor {
         let memory = Memory::new(&context, budget);
         let measured = vec![Measured { runs: 1, ..Measured::default() }; leaves.operators.unwrap_or(0)];
         let (spill, waiting) = (Spill::default(), Vec::new());
-        let environment = Environment { context, inputs, memory, spill, budget: 0, clock, measured, waiting };
+        let (wanted, wanted_of_source) = (demand::ALL_ROWS, 1);
+        let environment = Environment {
+            context,
+            inputs,
+            memory,
+            spill,
+            budget: 0,
+            wanted,
+            wanted_of_source,
+            clock,
+            measured,
+            waiting,
+        };
         let Leaves { sources, paths, may_change_settings, .. } = leaves;
         Ok(Executor { root, sources, environment, done: false, in_step: false, paths, may_change_settings })
     }
@@ -180,6 +194,16 @@ impl Executor {
     /// are needed, because another node gets the settings that hold when its fragment starts.
     pub fn may_change_settings(&self) -> bool {
         self.may_change_settings
+    }
+
+    /// Tells how many more rows the driver is certain to take, which a locking clause may lock ahead. By default it takes all.
+    pub fn want(&mut self, rows: u64) {
+        self.environment.wanted = rows;
+    }
+
+    /// How many more rows are certain to be taken from the source that [`Step::Need`] has named.
+    pub fn wanted_of_source(&self) -> u64 {
+        self.environment.wanted_of_source
     }
 
     /// Whether what the operators do is measured.

@@ -6,6 +6,7 @@ use super::{
     append::Append,
     apply::Apply,
     batched_lateral::BatchedLateral,
+    demand,
     distinct::Distinct,
     filter::Filter,
     generate::Generate,
@@ -15,6 +16,7 @@ use super::{
     inner::Inner,
     lateral::LateralJoin,
     limit::{Limit, Stop},
+    lock_rows::{LockRows, filter_with_effects},
     lookup_join::LookupJoin,
     loop_join::LoopJoin,
     measure::{Clock, Measured, Watched},
@@ -67,6 +69,10 @@ pub(crate) struct Environment {
     pub spill: Spill,
     /// Batches that operators may still take in before they let the driver breathe.
     pub budget: usize,
+    /// Rows that the running operator is certain to take from its input (`demand.rs`).
+    pub wanted: u64,
+    /// The same of the source that was read last.
+    pub wanted_of_source: u64,
     /// Of a plan that is watched.
     pub clock: Option<Clock>,
     /// By operator, in preorder; empty for a plan that is not watched.
@@ -114,6 +120,7 @@ pub(crate) enum Operator {
     Values(Values),
     Generate(Box<Generate>),
     Filter(Filter),
+    LockRows(Box<LockRows>),
     Project(Project),
     Apply(Box<Apply>),
     Aggregate(Box<HashAggregate>),
@@ -160,7 +167,7 @@ fn has_call(expressions: &[Expr], is_wanted: fn(Function) -> bool) -> bool {
 }
 
 /// Whether the effects of a projection must happen row by row, and only for the rows that are fetched.
-fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
+pub(super) fn needs_single_rows(expressions: &[Expr], context: &Context) -> bool {
     let subplans = context.correlated.as_deref().unwrap_or_default();
     let is_volatile_subquery = |part: &Expr| matches!(part, Expr::Correlated { number, .. } if subplans.get(*number).is_some_and(|it| it.is_volatile));
     // The clock must be read for a row before the sleep for the next.
@@ -226,10 +233,7 @@ impl Operator {
     fn build_one(node: &Node, context: &Context, sources: &mut Leaves) -> Result<Operator> {
         let mut input = |node: &Node| Operator::build(node, context, sources).map(Box::new);
         Ok(match node {
-            Node::Filter { input: below, predicate } => {
-                let input = if effects(predicate) > 0 { RowByRow::over(input(below)?) } else { input(below)? };
-                Operator::Filter(Filter { input, predicate: predicate.clone(), portions: Portions::default() })
-            }
+            Node::Filter { input: below, predicate } => Operator::filter((input(below)?, below), predicate, context),
             Node::Project { input: below, expressions } => {
                 Operator::projection((input(below)?, below), expressions, context, sources)
             }
@@ -295,6 +299,13 @@ impl Operator {
 
     fn build_all(nodes: &[Node], context: &Context, sources: &mut Leaves) -> Result<Vec<Operator>> {
         nodes.iter().map(|node| Operator::build(node, context, sources)).collect()
+    }
+
+    fn filter((input, below): (Box<Operator>, &Node), predicate: &Expr, context: &Context) -> Operator {
+        match effects(predicate) {
+            0 => Operator::Filter(Filter { input, predicate: predicate.clone(), portions: Portions::default() }),
+            _ => filter_with_effects((input, below), predicate, context),
+        }
     }
 
     fn projection(
@@ -387,7 +398,15 @@ impl Operator {
 
     /// The next rows, possibly none in a batch.
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
-        let step = fiber::recurse(|| self.next_of(environment))?;
+        self.next_of_wanted(environment.wanted, environment)
+    }
+
+    /// The same for a reader that is certain to take `wanted` more rows.
+    pub fn next_of_wanted(&mut self, wanted: u64, environment: &mut Environment) -> Result<Step> {
+        let of_reader = std::mem::replace(&mut environment.wanted, demand::of_input(self, wanted));
+        let step = fiber::recurse(|| self.next_of(environment));
+        environment.wanted = of_reader;
+        let step = step?;
         // For what the operator above does with the rows: hashing, copying, comparing.
         if let Step::Batch(batch) = &step {
             fiber::charge(STEP_UNITS + batch.rows * batch.columns.len().max(1) * CELL_UNITS);
@@ -414,7 +433,11 @@ impl Operator {
 
     fn next_of(&mut self, environment: &mut Environment) -> Result<Step> {
         match self {
-            Operator::Read(operator) => operator.next(environment),
+            Operator::Read(operator) => {
+                environment.wanted_of_source = environment.wanted;
+                operator.next(environment)
+            }
+            Operator::LockRows(operator) => operator.next(environment),
             Operator::Values(operator) => operator.next(environment),
             Operator::Generate(operator) => operator.next(environment),
             Operator::Filter(operator) => operator.next(environment),

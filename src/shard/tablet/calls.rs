@@ -140,6 +140,18 @@ macro_rules! tablet_calls {
             lock_timeout: Option<Duration>,
             expected: Expected,
         } -> Vec<KeyState>, repeatable;
+        /// Gives back what one [`LockKeys`] has newly locked of these keys. It needs the feature `lock_batches`, as do the next two.
+        144 UnlockKeys { transaction: TransactionId, statement: u32, keys: Vec<Vec<u8>> } -> (), repeatable;
+        /// Marks the keys that [`LockKeys`] would skip, and locks none. The reply ends after `free_max` other keys.
+        145 FindSkippedKeys {
+            transaction: TransactionId,
+            snapshot: Timestamp,
+            keys: Vec<Vec<u8>>,
+            request: LockRequest,
+            free_max: u32,
+        } -> Vec<KeyState>, repeatable;
+        /// Marks those of some locked keys as skipped that may have changed since the snapshot.
+        146 FindChangedKeys { snapshot: Timestamp, keys: Vec<Vec<u8>> } -> Vec<KeyState>, repeatable;
         /// Whether a transaction still has its locks here. It counts as used.
         52 RenewLocks { transaction: TransactionId } -> bool, repeatable;
         /// Reserves the timestamp that the transaction's [`Prepare`] will propose, or raises it to `least`.
@@ -226,6 +238,8 @@ impl TabletRequest {
                 | Self::LatestTimestamp(_)
                 | Self::ReadBarrier(_)
                 | Self::RenewLocks(_)
+                | Self::FindSkippedKeys(_)
+                | Self::FindChangedKeys(_)
         )
     }
 

@@ -316,6 +316,30 @@ impl Tablet {
                 boxed(transactions.reserve_commit(call.transaction, call.least)).await.map(TabletReply::ReserveCommit)
             }
             TabletRequest::Flush(_) => Ok(TabletReply::Flush(boxed(self.flush()).await?)),
+            other => boxed(self.assist_locking(other)).await,
+        }
+    }
+
+    /// The calls that go with a batch of row locks. It passes the others on.
+    async fn assist_locking(&self, request: TabletRequest) -> Result<TabletReply, Failure> {
+        let transactions = &self.transactions;
+        match request {
+            TabletRequest::UnlockKeys(call) => {
+                transactions.unlock_keys(call.transaction, call.statement, &call.keys).map(TabletReply::UnlockKeys)
+            }
+            TabletRequest::FindSkippedKeys(calls::FindSkippedKeys {
+                transaction,
+                snapshot,
+                keys,
+                request,
+                free_max,
+            }) => {
+                let states = transactions.find_skipped((transaction, snapshot), &keys, request, free_max).await;
+                states.map(TabletReply::FindSkippedKeys)
+            }
+            TabletRequest::FindChangedKeys(call) => {
+                transactions.find_changed(call.snapshot, call.keys).await.map(TabletReply::FindChangedKeys)
+            }
             other => boxed(self.migrate(other)).await,
         }
     }

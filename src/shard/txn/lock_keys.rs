@@ -13,7 +13,11 @@ use super::{
     write_lock::{acquire, is_buffered, reduce_lock, take_lock},
 };
 use crate::{
-    base::{ids::TransactionId, lock_mode::LockMode, time::Timestamp},
+    base::{
+        ids::TransactionId,
+        lock_mode::{LockMode, LockModes},
+        time::Timestamp,
+    },
     storage::lsm::{Newest, Resolution},
 };
 
@@ -101,7 +105,14 @@ impl Transactions {
         if found != KeyState::Locked || request.is_covered {
             reduce_lock(&mut state, writer.transaction, key_hash(key), held);
         } else if !self.is_broken(Broken::IgnoresRowLocks) {
-            open.locked.add(key.to_vec(), request.mode, writer.statement)?;
+            if !request.waits && held.contains(request.mode) {
+                open.locked.inherit(key, request.mode, writer.statement);
+            }
+            let added = open.locked.add(key.to_vec(), request.mode, writer.statement);
+            if added.is_err() && !request.waits {
+                reduce_lock(&mut state, writer.transaction, key_hash(key), held);
+            }
+            added?;
         }
         Ok(found)
     }
@@ -166,6 +177,90 @@ impl Transactions {
             true => Err(self.conflicts(stale())),
             false => Ok(Tried::Done(if live { KeyState::Locked } else { KeyState::Missing })),
         }
+    }
+
+    /// Gives back what one statement, which did not wait, has newly locked of these keys. All that was held before it stays.
+    pub fn unlock_keys(&self, transaction: TransactionId, statement: u32, keys: &[Vec<u8>]) -> Result<(), Failure> {
+        self.check_accepts()?;
+        let state = &mut *self.0.state.borrow_mut();
+        // Claims are searched from the last.
+        for key in keys.iter().rev() {
+            let Some(open) = state.open.get_mut(&transaction) else { break };
+            let Some(taken) = open.locked.take_back(key, statement) else { continue };
+            let others = state.locks.modes_of(key_hash(key), transaction).iter().filter(|mode| *mode != taken);
+            let mut kept = others.fold(open.locked.modes_of(key), LockModes::with);
+            if open.buffer.newest(key) != Own::Nothing {
+                kept = kept.with(LockMode::of_write(open.buffer.has_deleted(key)));
+            }
+            reduce_lock(state, transaction, key_hash(key), kept);
+        }
+        Ok(())
+    }
+
+    /// Marks the keys that [`Transactions::lock_keys`] would certainly skip, and takes no lock. It ends after `free_max` other keys.
+    pub async fn find_skipped(
+        &self,
+        (transaction, snapshot): (TransactionId, Timestamp),
+        keys: &[Vec<u8>],
+        request: LockRequest,
+        mut free_max: u32,
+    ) -> Result<Vec<KeyState>, Failure> {
+        self.check_accepts()?;
+        let mut states = Vec::new();
+        for key in keys {
+            if free_max == 0 {
+                break;
+            }
+            let is_skipped = self.would_skip((transaction, snapshot), key, request).await?;
+            states.push(if is_skipped { KeyState::Skipped } else { KeyState::Locked });
+            free_max -= u32::from(!is_skipped);
+            self.0.env.yield_if_needed().await;
+        }
+        Ok(states)
+    }
+
+    async fn would_skip(
+        &self,
+        (transaction, snapshot): (TransactionId, Timestamp),
+        key: &[u8],
+        request: LockRequest,
+    ) -> Result<bool, Failure> {
+        if self.0.state.borrow().locks.holders_against(key_hash(key), request.mode).any(|it| it != transaction) {
+            return Ok(true);
+        }
+        let Newest::Version { at, live } = self.newest(key).await? else { return Ok(false) };
+        if live && request.mode == LockMode::AccessShare || !matches!(self.check_place(key, snapshot), Ok(None)) {
+            return Ok(false);
+        }
+        let state = self.0.state.borrow();
+        let open = state.open.get(&transaction);
+        if open.is_some_and(|open| open.buffer.newest(key) != Own::Nothing || open.own.binary_search(&at).is_ok()) {
+            return Ok(false);
+        }
+        Ok(match self.0.retained.retention.provisional.borrow().get(at).unwrap_or(Resolution::Committed(at)) {
+            Resolution::Committed(at) => request.skips_changed && at > snapshot,
+            Resolution::Open => true,
+            Resolution::Aborted => false,
+        })
+    }
+
+    /// Marks those of some locked keys as skipped that may have a version after the snapshot.
+    pub async fn find_changed(&self, snapshot: Timestamp, keys: Vec<Vec<u8>>) -> Result<Vec<KeyState>, Failure> {
+        self.check_accepts()?;
+        let mut states = Vec::with_capacity(keys.len());
+        for key in keys {
+            let is_old = match self.newest(&key).await? {
+                Newest::Version { at, .. } => {
+                    let resolution = self.0.retained.retention.provisional.borrow().get(at);
+                    matches!(resolution.unwrap_or(Resolution::Committed(at)), Resolution::Committed(at) if at <= snapshot)
+                }
+                _ => false,
+            };
+            let is_unchanged = is_old && matches!(self.check_place(&key, snapshot), Ok(None));
+            states.push(if is_unchanged { KeyState::Locked } else { KeyState::Skipped });
+            self.0.env.yield_if_needed().await;
+        }
+        Ok(states)
     }
 
     /// Whether a transaction is still open here, with all its locks. It counts as used.

@@ -34,7 +34,7 @@ use crate::{
     error::Error,
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::{Bound, RangeInclusive},
 };
 
@@ -51,6 +51,8 @@ pub struct RowLocks {
     /// Each mode of a key with the first statement that asked for it.
     keys: BTreeMap<Vec<u8>, Vec<(LockMode, u32)>>,
     bytes: usize,
+    /// Statements with the hashes of keys whose mode the transaction held without an entry here, as from an earlier attempt.
+    inherited: BTreeSet<(u32, u64)>,
     /// The transaction has asked for a lock here. Set before it waits: a lock that is handed to it must keep blind commits off
     /// from that moment, and also while the transaction moves its snapshot.
     pub are_wanted: bool,
@@ -78,6 +80,21 @@ impl RowLocks {
         self.keys.entry(key).or_insert_with(|| Vec::with_capacity(1)).push((mode, statement));
     }
 
+    /// Precedes [`RowLocks::add`] for a mode that the lock table had granted before the statement.
+    pub fn inherit(&mut self, key: &[u8], mode: LockMode, statement: u32) {
+        if !self.modes_of(key).contains(mode) {
+            self.inherited.insert((statement, key_hash(key)));
+        }
+    }
+
+    /// Forgets the mode of a key that a statement has newly taken, and returns it.
+    pub fn take_back(&mut self, key: &[u8], statement: u32) -> Option<LockMode> {
+        let &(mode, _) = self.keys.get(key)?.iter().find(|(_, by)| *by == statement)?;
+        let is_inherited = self.inherited.remove(&(statement, key_hash(key)));
+        self.forget(key, &(statement..=statement));
+        (!is_inherited).then_some(mode)
+    }
+
     /// Each key and mode with the first statement that asked for it.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], LockMode, u32)> {
         self.keys.iter().flat_map(|(key, modes)| modes.iter().map(move |(mode, by)| (key.as_slice(), *mode, *by)))
@@ -103,6 +120,7 @@ impl RowLocks {
 
     /// Forgets the locks that these statements were the first to take.
     pub fn rollback(&mut self, statements: &RangeInclusive<u32>) {
+        self.inherited.clear();
         self.keys.retain(|key, modes| {
             let undone = modes.extract_if(.., |(_, statement)| statements.contains(statement)).count();
             self.bytes -= undone * (key.len() + ENTRY_BYTES);
@@ -112,6 +130,11 @@ impl RowLocks {
 
     /// The same for one key.
     pub fn rollback_key(&mut self, key: &[u8], statements: &RangeInclusive<u32>) {
+        self.inherited.clear();
+        self.forget(key, statements);
+    }
+
+    fn forget(&mut self, key: &[u8], statements: &RangeInclusive<u32>) {
         let Some(modes) = self.keys.get_mut(key) else { return };
         let undone = modes.extract_if(.., |(_, statement)| statements.contains(statement)).count();
         self.bytes -= undone * (key.len() + ENTRY_BYTES);

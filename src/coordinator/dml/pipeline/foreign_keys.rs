@@ -316,7 +316,8 @@ fn batches(reference: &Reference, events: Vec<Event>, context: &Context) -> Vec<
     for event in events {
         let EventKind::Referenced { old, new } = &event.kind else { continue };
         let Some(key) = reference.translated(old, false, context) else { continue };
-        if batch.keys.len() >= keys_at_once(&reference.child_positions) || given.contains(&of_parent(old)) {
+        let was_given = !given.is_empty() && given.contains(&of_parent(old));
+        if batch.keys.len() >= keys_at_once(&reference.child_positions) || was_given {
             batches.push(std::mem::take(&mut batch));
             given.clear();
         }
@@ -419,6 +420,13 @@ async fn require_no_children(
     }
 }
 
+/// Those of the live columns that are in the key of a row or of an index entry. Foreign keys can refer to no others.
+fn key_columns(table: &Table, live: &[usize]) -> Vec<usize> {
+    let indexed = table.indexes.iter().flat_map(|index| &index.columns).map(|part| usize::from(part.column.0));
+    let keys = Vec::from_iter(indexed.chain(table.key_positions()));
+    live.iter().copied().filter(|position| keys.contains(position)).collect()
+}
+
 /// CASCADE, SET NULL and SET DEFAULT.
 async fn change_children(
     execution: &mut Execution<'_>,
@@ -445,8 +453,11 @@ async fn change_children(
         _ => None,
     };
     let keys = (&batch.keys[..], reference.compared_types.clone());
+    // Then no routine reads the rows, or changes them between the lookup and their deletion.
+    let only_removes = event == TriggerEvent::Delete && rules.triggers.is_empty() && rules.index_values.is_none();
+    let columns = if only_removes { key_columns(&rules.table, &rules.live) } else { rules.live.clone() };
     let mut lookup =
-        Lookup::in_types(execution, pipeline, (&rules.table, &reference.child_positions), keys, &rules.live).await?;
+        Lookup::in_types(execution, pipeline, (&rules.table, &reference.child_positions), keys, &columns).await?;
     super::failover::secure(execution, (&reference.child, &reference.parent), lookup.view).await?;
     while let Some(mut rows) = lookup.next(execution).await? {
         let defaults = match &defaults {
@@ -469,7 +480,7 @@ async fn change_children(
                 };
             }
         }
-        stage.apply(execution, pipeline, rows, Some(lookup.origin)).await?;
+        stage.apply(execution, pipeline, rows, (!only_removes).then_some(lookup.origin)).await?;
     }
     Ok(())
 }

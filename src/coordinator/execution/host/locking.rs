@@ -44,11 +44,11 @@ use crate::{
     },
     txn::ReadView,
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// As in PostgreSQL, a payload is shorter than this.
 const PAYLOAD_BYTES: usize = 8000;
-const ROWS_COMPARED_AT_ONCE: usize = 256;
+pub(super) const ROWS_COMPARED_AT_ONCE: usize = 256;
 
 /// Answers one call.
 pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Result<Value> {
@@ -58,33 +58,17 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
     };
     Ok(match call {
         TransactionCall::LockRow { table, key, mode, wait } => {
-            if execution.connection.settings.is_read_only()
-                && !execution.connection.cursor_rows.was_opened_writable(execution.state.depth)
-            {
-                execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
+            Value::Bool(lock_row(execution, table, key, (mode, wait)).await?)
+        }
+        TransactionCall::LockRows(batch, verdicts) => {
+            verdicts.replace(boxed(super::lock_batch::lock(execution, &batch)).await?);
+            Value::Null
+        }
+        TransactionCall::ReturnRow(keys) => {
+            for (table, key) in keys {
+                execution.connection.cursor_rows.note_lock(execution.state.depth, table, &key);
             }
-            before_nested_reads(execution).await?;
-            if let Some(usage) = execution.connection.cursor_rows.skipping_at_lock(execution.state.depth)
-                && execution.connection.transaction.as_ref().is_some_and(|open| open.pending.cursors.contains(&usage))
-                && boxed(are_unchanged(execution, std::slice::from_ref(&key), usage.statement)).await? == [false]
-            {
-                return Ok(Value::Bool(false));
-            }
-            execution.connection.cursor_rows.note_lock(execution.state.depth, table, &key);
-            // The lock needs the snapshot.
-            execution.transaction();
-            let table = execution.connection.catalog().table(table).cloned();
-            let table = table.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())?;
-            let id = LockId::of_row(&key, mode);
-            let states = execution.connection.lock_rows(&table, vec![key.clone()], mode, wait).await?;
-            if mode == RowLockMode::KeyShare && states == [KeyState::Locked] {
-                check_unique_keys(execution, &table, key).await?;
-            }
-            let is_granted = states != [KeyState::Skipped];
-            if is_granted {
-                execution.connection.note_lock(Some(id), wait == LockWait::SkipLocked);
-            }
-            Value::Bool(is_granted)
+            Value::Null
         }
         TransactionCall::Lock { lock, is_for_session, waits } => {
             let is_granted = execution.connection.lock_advisory(named(lock), is_for_session, waits).await?;
@@ -112,6 +96,63 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             Value::Record(execution.connection.listening.channels().map(Value::text).collect())
         }
     })
+}
+
+/// Locks one row, and tells whether it is to be returned.
+async fn lock_row(
+    execution: &mut Execution<'_>,
+    table: TableId,
+    key: Vec<u8>,
+    (mode, wait): (RowLockMode, LockWait),
+) -> Result<bool> {
+    let (table, keys) = (table_to_lock(execution, table, mode).await?, std::slice::from_ref(&key));
+    if let Some(seen) = skips_changes_after(execution)
+        && boxed(are_unchanged(execution, keys, seen)).await? == [false]
+    {
+        return Ok(false);
+    }
+    execution.connection.cursor_rows.note_lock(execution.state.depth, table.id, &key);
+    let before = execution.transaction().statement();
+    let states = execution.connection.lock_rows(&table, keys.to_vec(), mode, wait).await?;
+    note_lock_statements(execution, before);
+    if mode == RowLockMode::KeyShare && states == [KeyState::Locked] {
+        check_unique_keys(execution, &table, keys).await?;
+    }
+    let is_granted = states != [KeyState::Skipped];
+    if is_granted {
+        execution.connection.note_lock(Some(LockId::of_row(&key, mode)), wait == LockWait::SkipLocked);
+    }
+    Ok(is_granted)
+}
+
+/// Checks that the statement may lock rows, and gives it the snapshot that their locks need.
+pub(super) async fn table_to_lock(
+    execution: &mut Execution<'_>,
+    table: TableId,
+    mode: RowLockMode,
+) -> Result<Arc<Table>> {
+    if execution.connection.settings.is_read_only()
+        && !execution.connection.cursor_rows.was_opened_writable(execution.state.depth)
+    {
+        execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
+    }
+    before_nested_reads(execution).await?;
+    execution.transaction();
+    let table = execution.connection.catalog().table(table).cloned();
+    table.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())
+}
+
+/// For a FETCH that must not lock the rows which its transaction has changed: the statement after which that may have happened.
+pub(super) fn skips_changes_after(execution: &Execution<'_>) -> Option<u32> {
+    let cursor = execution.connection.cursor_rows.skipping_at_lock(execution.state.depth)?;
+    let (open, usage) = (execution.connection.transaction.as_ref()?, cursor.usage.get()?);
+    cursor.unchanged_until().filter(|_| open.pending.cursors.contains(usage))
+}
+
+/// Tells a running cursor that the statement numbers after `before` have changed no row.
+pub(super) fn note_lock_statements(execution: &mut Execution<'_>, before: u32) {
+    let last = execution.transaction().statement();
+    execution.connection.cursor_rows.note_lock_statements(execution.state.depth, before, last);
 }
 
 /// The tables whose rows a query locks, each with whether it has SKIP LOCKED.
@@ -230,7 +271,7 @@ fn is_volatile_operator(node: &Node) -> bool {
 /// Leaves out those of a cursor's next rows that it has locked, and that its transaction has changed or deleted since DECLARE.
 pub async fn without_changed_rows(execution: &mut Execution<'_>, cursor: &CursorRow, rows: Batch) -> Result<Batch> {
     let last = execution.connection.kv().map(|open| open.statement());
-    let Some(seen) = cursor.usage.get().map(|usage| usage.statement).filter(|seen| Some(*seen) < last) else {
+    let Some(seen) = cursor.unchanged_until().filter(|seen| Some(*seen) < last) else {
         return Ok(rows);
     };
     let (locked, mut is_kept) = (cursor.next_keys(rows.rows), vec![true; rows.rows]);
@@ -254,7 +295,7 @@ pub async fn without_changed_rows(execution: &mut Execution<'_>, cursor: &Cursor
 }
 
 /// For each key, whether the transaction has left its row as it was after the statement `seen`.
-async fn are_unchanged(execution: &mut Execution<'_>, keys: &[Vec<u8>], seen: u32) -> Result<Vec<bool>> {
+pub(super) async fn are_unchanged(execution: &mut Execution<'_>, keys: &[Vec<u8>], seen: u32) -> Result<Vec<bool>> {
     if execution.transaction().statement() <= seen {
         return Ok(vec![true; keys.len()]);
     }
@@ -266,7 +307,7 @@ async fn are_unchanged(execution: &mut Execution<'_>, keys: &[Vec<u8>], seen: u3
 
 /// Makes the statement stale if a unique key of a row has changed since the snapshot. The tablet knows no columns, so it grants
 /// KEY SHARE after any update.
-async fn check_unique_keys(execution: &mut Execution<'_>, table: &Table, key: Vec<u8>) -> Result<()> {
+pub(super) async fn check_unique_keys(execution: &mut Execution<'_>, table: &Table, keys: &[Vec<u8>]) -> Result<()> {
     let positions = Vec::from_iter(BTreeSet::from_iter(unique_positions(table)));
     if positions.is_empty() {
         return Ok(());
@@ -276,7 +317,7 @@ async fn check_unique_keys(execution: &mut Execution<'_>, table: &Table, key: Ve
     let (read, (latest, _snapshot)) = (execution.transaction().view(), execution.connection.latest_view().await?);
     let mut encoded = [Vec::new(), Vec::new()];
     for (view, encoded) in [read, latest].into_iter().zip(&mut encoded) {
-        if let Some(stored) = unrecorded_values(execution, std::slice::from_ref(&key), view).await?.pop().flatten() {
+        for stored in unrecorded_values(execution, keys, view).await?.into_iter().flatten() {
             let mut columns: Vec<Column> = wanted.iter().map(|(data_type, _)| Column::new(*data_type)).collect();
             row::decode_columns(&stored, &positions, &wanted, &mut columns)?;
             row::encode_batch_row(0, &columns, 0, encoded);

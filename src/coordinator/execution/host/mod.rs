@@ -3,6 +3,7 @@
 pub mod backend;
 pub mod current_of;
 pub mod given_statistics;
+mod lock_batch;
 pub mod locking;
 pub mod outcomes;
 

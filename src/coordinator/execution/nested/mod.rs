@@ -309,6 +309,7 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
             Body::Query(_) if wanted >= CURSOR_ROWS && locks_on_fetch(&statement, inner.connection) => {
                 let (rows, ready, mut query) = start(&mut inner, &statement, values).await?;
                 if let Some(running) = &mut query {
+                    running.executor.want(1);
                     match next_recorded(&mut inner, running, locked.as_ref()).await? {
                         None => query = None,
                         first => running.put_back(first),
@@ -333,7 +334,8 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
         };
         Ok((Arc::clone(&statement), locked, started))
     };
-    let (statement, locked, (rows, ready, query)) = with_stack(Box::pin(starting)).await?;
+    let (statement, locked, (rows, ready, mut query)) = with_stack(Box::pin(starting)).await?;
+    query.iter_mut().for_each(|query| query.executor.want(if wanted == ALL_ROWS { ALL_ROWS } else { 1 }));
     Ok(Cursor { statement, usage: None, locked, passed: Passed::default(), memory: None, rows, ready, query, state })
 }
 
@@ -457,9 +459,9 @@ pub async fn run_query(
         if is_recorded {
             execution.connection.cursor_rows.restart_recording();
         }
-        while rows < wanted
-            && let Some(batch) = execution.next_batch(&mut query).await?
-        {
+        while rows < wanted {
+            query.executor.want(wanted - rows);
+            let Some(batch) = execution.next_batch(&mut query).await? else { break };
             if is_recorded {
                 execution.connection.cursor_rows.note_rows(batch.rows)?;
             }

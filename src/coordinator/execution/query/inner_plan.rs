@@ -116,6 +116,8 @@ pub struct InnerPlan {
     /// `None` also after a row program has given all rows of the run.
     running: Option<Query>,
     has_run: bool,
+    /// How many more rows of the run are certain to be read.
+    pub wanted: u64,
     /// The row program of a recursive term, from the first run until it fails.
     term: Option<term::Program>,
     /// Set when that has given all rows of a run: see [`Iterations::expanded`].
@@ -135,6 +137,7 @@ impl InnerPlan {
             is_gated: false,
             running: None,
             has_run: false,
+            wanted: 1,
             term: None,
             expanded: None,
             measured,
@@ -186,6 +189,7 @@ impl InnerPlan {
         let Some(running) = &mut self.running else {
             return if self.has_run { Ok(None) } else { Err(Error::internal("an inner plan was not started")) };
         };
+        running.executor.want(self.wanted);
         let batch = running.next(core).await?;
         if let Some(ended) = self.running.take_if(|_| batch.is_none()).filter(|_| parent.clock.is_some()) {
             self.measured.add(ended.measurements(&mut self.subplans).await);

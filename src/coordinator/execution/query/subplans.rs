@@ -164,6 +164,9 @@ async fn collect_rows(query: &mut Query, core: &Rc<Core>, rows: &mut RowStore) -
 async fn value_of(query: &mut Query, kind: SubplanKind, core: &Rc<Core>, context: &Context) -> Result<Value> {
     let mut values = Vec::new();
     let mut held = core.shard.scratch().budget().hold(0);
+    if matches!(kind, SubplanKind::Exists | SubplanKind::Scalar) {
+        query.executor.want(1);
+    }
     while let Some(batch) = query.next(core).await? {
         match kind {
             SubplanKind::Exists if batch.rows > 0 => return query.note_seen(core).await.map(|()| Value::Bool(true)),

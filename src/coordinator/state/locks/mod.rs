@@ -32,16 +32,37 @@ impl Connection {
         mode: RowLockMode,
         wait: LockWait,
     ) -> Result<Vec<KeyState>> {
-        self.core.shard.router().require_feature(Feature::ApplicationSql)?;
-        let is_key_share = mode == RowLockMode::KeyShare && self.core.shard.router().is_enabled(Feature::ObjectLocks);
-        let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
+        let request = self.lock_request(mode, wait);
+        let states = self.request_row_locks(table, &keys, request).await?;
+        if wait == LockWait::NoWait && states.contains(&KeyState::Skipped) {
+            let message = format!("could not obtain lock on row in relation \"{}\"", table.name);
+            return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
+        }
+        Ok(states)
+    }
+
+    /// What a locking clause asks of the tablets.
+    pub(crate) fn lock_request(&mut self, mode: RowLockMode, wait: LockWait) -> LockRequest {
         let open = self.open_transaction();
         // A row that has changed since the statement began was locked at some time during it.
         let is_fresh = !open.has_queried || open.kv.level() == Level::ReadCommitted;
         let skips_changed = wait == LockWait::SkipLocked && is_fresh;
-        let request =
-            LockRequest { mode: mode.into(), waits: wait == LockWait::Wait, skips_changed, is_covered: false };
-        let states = loop {
+        LockRequest { mode: mode.into(), waits: wait == LockWait::Wait, skips_changed, is_covered: false }
+    }
+
+    /// Sends such a request. One that does not wait takes exactly one statement number.
+    pub(crate) async fn request_row_locks(
+        &mut self,
+        table: &Table,
+        keys: &[Vec<u8>],
+        request: LockRequest,
+    ) -> Result<Vec<KeyState>> {
+        self.core.shard.router().require_feature(Feature::ApplicationSql)?;
+        let is_key_share = request.mode == LockMode::from(RowLockMode::KeyShare)
+            && self.core.shard.router().is_enabled(Feature::ObjectLocks);
+        let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
+        let open = self.open_transaction();
+        loop {
             let is_covered =
                 open.kv.has_locked_table(table.id) && (is_key_share || !open.kv.spares_key_share(table.id));
             let request = LockRequest { is_covered, ..request };
@@ -49,21 +70,16 @@ impl Connection {
                 Some(used) if is_key_share => vec![used, TableUse::key_share(table.id)],
                 used => Vec::from_iter(used),
             };
-            match cancel.race(open.kv.lock_rows(tables, &keys, request, timeout)).await {
+            match cancel.race(open.kv.lock_rows(tables, keys, request, timeout)).await {
                 // Too many row locks escalate to a lock of the table.
                 Err(error)
                     if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED && request.waits && !request.is_covered =>
                 {
                     boxed(open.kv.lock_table(table.id, timeout, cancel.requested())).await?;
                 }
-                states => break states?,
+                states => return states,
             }
-        };
-        if wait == LockWait::NoWait && states.contains(&KeyState::Skipped) {
-            let message = format!("could not obtain lock on row in relation \"{}\"", table.name);
-            return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
         }
-        Ok(states)
     }
 
     /// Locks rows that the statement may go on to change, in the order given. Past a bound it only waits for them and checks their

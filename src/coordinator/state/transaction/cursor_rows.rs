@@ -42,6 +42,8 @@ pub struct CursorRow {
     held: RefCell<Held>,
     /// Set once its query has begun.
     pub usage: OnceCell<Rc<CursorUse>>,
+    /// From then up to this statement number, the transaction has only taken the cursor's own locks.
+    only_locks_until: Cell<u32>,
 }
 
 /// How a cursor identifies its row of a table.
@@ -63,7 +65,23 @@ impl CursorRow {
         };
         let (current, locked, held) = (RefCell::default(), RefCell::default(), RefCell::new(budget.hold(0)));
         let (has_inner_locks, usage) = (Cell::new(false), OnceCell::new());
-        Rc::new(CursorRow { fields, tables, has_locks, has_limit, has_inner_locks, current, locked, held, usage })
+        Rc::new(CursorRow {
+            fields,
+            tables,
+            has_locks,
+            has_limit,
+            has_inner_locks,
+            current,
+            locked,
+            held,
+            usage,
+            only_locks_until: Cell::new(0),
+        })
+    }
+
+    /// The last statement number up to which the transaction cannot have changed its rows, once its query has begun.
+    pub fn unchanged_until(&self) -> Option<u32> {
+        self.usage.get().map(|usage| usage.statement.max(self.only_locks_until.get()))
     }
 
     /// The tables of which it may be able to name a row.
@@ -246,9 +264,15 @@ impl CursorRows {
 
     /// The cursor whose query runs at this depth for a FETCH, if it must skip a changed row where it would lock it. Later the row would
     /// have counted toward a limit, or could not be told from the others.
-    pub fn skipping_at_lock(&self, depth: u32) -> Option<Rc<CursorUse>> {
-        let row = self.running_at(depth)?;
-        row.usage.get().filter(|_| row.has_limit || row.has_inner_locks.get()).cloned()
+    pub fn skipping_at_lock(&self, depth: u32) -> Option<Rc<CursorRow>> {
+        self.running_at(depth).filter(|row| row.has_limit || row.has_inner_locks.get())
+    }
+
+    /// The query at this depth has used the statement numbers after `before`, up to `last`, for its locks.
+    pub fn note_lock_statements(&self, depth: u32, before: u32, last: u32) {
+        if let Some(row) = self.running_at(depth).filter(|row| row.unchanged_until() == Some(before)) {
+            row.only_locks_until.set(last);
+        }
     }
 
     /// Whether the query at this depth runs for a FETCH from a cursor that was opened while the transaction could write.

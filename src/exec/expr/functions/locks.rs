@@ -1,6 +1,10 @@
 //! The functions of advisory locks and notifications, and the one that locking clauses call for each row. All are host calls.
 
-use super::{Call, bytea, integer, rows_of, text};
+use super::{
+    Call, bytea, integer,
+    lock_batch::{LockBatch, Verdicts},
+    rows_of, text,
+};
 use crate::{
     base::{
         ids::TableId,
@@ -17,6 +21,7 @@ use crate::{
         resolve::Slot,
     },
 };
+use std::{cell::RefCell, rc::Rc};
 
 const LOCK_ROW: &str = "lock_row";
 const VOID: Slot = Slot::Exact(DataType::of(TypeKind::Void));
@@ -31,6 +36,10 @@ pub enum TransactionCall {
         mode: RowLockMode,
         wait: LockWait,
     },
+    /// Leaves its answer in the cell.
+    LockRows(Box<LockBatch>, Rc<RefCell<Verdicts>>),
+    /// The keys of the next row that comes out of such a batch.
+    ReturnRow(Vec<(TableId, Vec<u8>)>),
     /// Gives whether the lock was taken.
     Lock {
         lock: Advisory,
@@ -92,7 +101,7 @@ pub(crate) const ENTRIES: &[Entry] = entries! {
     ]
 };
 
-fn ask(call: TransactionCall) -> Result<Value> {
+pub(super) fn ask(call: TransactionCall) -> Result<Value> {
     host::call(HostCall::Transaction(call))
 }
 

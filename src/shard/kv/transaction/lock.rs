@@ -3,7 +3,7 @@
 use super::{Transaction, all, route};
 use crate::{
     base::{boxed::boxed, ids::TabletId, lock_mode::LockMode},
-    catalog::system_tablet,
+    catalog::{Catalog, system_tablet},
     error::Result,
     rpc::calls,
     txn::{Expected, KeyState, LockRequest, LockTarget, TableUse},
@@ -12,6 +12,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// The most keys in one call.
 pub(super) const KEYS_PER_CALL: usize = 4096;
+
+fn positions_by_tablet(catalog: &Catalog, keys: &[Vec<u8>]) -> Result<BTreeMap<TabletId, Vec<usize>>> {
+    let mut by_tablet: BTreeMap<TabletId, Vec<usize>> = BTreeMap::new();
+    for (position, key) in keys.iter().enumerate() {
+        by_tablet.entry(route(catalog, key)?).or_default().push(position);
+    }
+    Ok(by_tablet)
+}
 
 impl Transaction {
     /// Locks user keys as one statement, and tells what became of each. Errors are those of [`Transaction::write`].
@@ -24,10 +32,7 @@ impl Transaction {
     ) -> Result<Vec<KeyState>> {
         self.begin_statement();
         let (catalog, mut states) = (self.catalog(), vec![KeyState::Missing; keys.len()]);
-        let mut by_tablet: BTreeMap<TabletId, Vec<usize>> = BTreeMap::new();
-        for (position, key) in keys.iter().enumerate() {
-            by_tablet.entry(route(&catalog, key)?).or_default().push(position);
-        }
+        let by_tablet = positions_by_tablet(&catalog, keys)?;
         self.contacted.extend(by_tablet.keys());
         let tables = self.reading_tables(tables);
         let (transaction, snapshot, statement, kv) = (self.id, self.view().snapshot, self.statement, self.kv.clone());
@@ -60,6 +65,51 @@ impl Transaction {
             }
         }
         Ok(states)
+    }
+
+    /// Gives back what one [`Transaction::lock_rows`], which did not wait, has newly locked of these keys.
+    pub async fn unlock_rows(&self, statement: u32, keys: &[Vec<u8>]) -> Result<()> {
+        let (transaction, router) = (self.id, self.kv.router());
+        let unlock = |tablet, keys| async move {
+            router.call(tablet, calls::UnlockKeys { transaction, statement, keys }).await.map(|()| Vec::new())
+        };
+        self.ask_tablets(keys, unlock).await.map(drop)
+    }
+
+    /// For each key, whether [`Transaction::lock_rows`] would certainly skip it. A tablet looks no further than to `free_max` others.
+    pub async fn find_skipped_rows(
+        &mut self,
+        keys: &[Vec<u8>],
+        request: LockRequest,
+        free_max: u32,
+    ) -> Result<Vec<bool>> {
+        let (transaction, snapshot) = (self.id, self.view().snapshot);
+        let call = |keys| calls::FindSkippedKeys { transaction, snapshot, keys, request, free_max };
+        let router = self.kv.router();
+        self.ask_tablets(keys, |tablet, keys| router.call(tablet, call(keys))).await
+    }
+
+    /// For each locked key, whether it may have changed since the snapshot.
+    pub async fn find_changed_rows(&mut self, keys: &[Vec<u8>]) -> Result<Vec<bool>> {
+        let snapshot = self.view().snapshot;
+        let router = self.kv.router();
+        self.ask_tablets(keys, |tablet, keys| router.call(tablet, calls::FindChangedKeys { snapshot, keys })).await
+    }
+
+    /// Sends all tablets their keys at once, and tells which of them they mark as skipped.
+    async fn ask_tablets<F: Future<Output = Result<Vec<KeyState>>>>(
+        &self,
+        keys: &[Vec<u8>],
+        call: impl Fn(TabletId, Vec<Vec<u8>>) -> F,
+    ) -> Result<Vec<bool>> {
+        let by_tablet = positions_by_tablet(&self.catalog(), keys)?;
+        let parts = by_tablet.iter().flat_map(|(tablet, all)| all.chunks(KEYS_PER_CALL).map(|some| (*tablet, some)));
+        let calls = parts.clone().map(|(tablet, some)| call(tablet, some.iter().map(|it| keys[*it].clone()).collect()));
+        let mut is_skipped = vec![false; keys.len()];
+        for ((_, positions), states) in parts.zip(all(calls.collect()).await?) {
+            positions.iter().zip(states).for_each(|(it, state)| is_skipped[*it] = state == KeyState::Skipped);
+        }
+        Ok(is_skipped)
     }
 
     /// Locks a name as one statement; false if it is taken and the caller does not wait. It takes no snapshot. The lock is lost
