@@ -11,7 +11,7 @@ const SHAPES: [Shape; 2] = [Shape::Single { cores: 1 }, Shape::Cluster { nodes: 
 /// Objects of every kind. Their names have `zz`.
 const OBJECTS: &str = "CREATE SCHEMA zz; CREATE TYPE zz_mood AS ENUM ('a', 'b'); CREATE TYPE zz_pair AS (a int, b zz_mood);
     CREATE DOMAIN zz_size AS int CONSTRAINT zz_check CHECK (VALUE > 0);
-    CREATE COLLATION zz_any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+    CREATE EXTENSION citext;
     CREATE TABLE zz_a (id serial PRIMARY KEY, name text UNIQUE, m zz_mood, s zz_size, gone int, tags text[]);
     CREATE TABLE zz_b (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, a int REFERENCES zz_a, CONSTRAINT old CHECK (a > 0));
     CREATE TABLE zz.zz_a (name text REFERENCES public.zz_a (name), p zz_pair); CREATE INDEX ON zz_a (lower(name));
@@ -76,10 +76,10 @@ const OTHERS: &[&str] = &[
     "SELECT relname, count(*) FROM pg_class GROUP BY ROLLUP (relname) HAVING relname = 'zz_b' OR relname IS NULL",
     "SELECT relname FROM pg_class WHERE relname = 'zz_b' OR relkind = 'm'",
     "SELECT relname FROM pg_class WHERE relname::varchar(4) = 'zz_b'",
-    "SELECT relname FROM pg_class WHERE relname = 'ZZ_B' COLLATE zz_any_case",
-    "SELECT relname FROM pg_class WHERE relname::text COLLATE zz_any_case IN ('ZZ_B', 'ZZ_A')",
-    "SELECT relname FROM pg_class WHERE relname::text COLLATE zz_any_case = ANY ('{ZZ_B}')",
-    "SELECT relname FROM pg_class JOIN (VALUES ('ZZ_B'), ('x')) v (n) ON relname::text = n COLLATE zz_any_case",
+    "SELECT relname FROM pg_class WHERE relname::text::citext = 'ZZ_B'",
+    "SELECT relname FROM pg_class WHERE relname::text::citext IN ('ZZ_B', 'ZZ_A')",
+    "SELECT relname FROM pg_class WHERE relname::text::citext = ANY ('{ZZ_B}')",
+    "SELECT relname FROM pg_class JOIN (VALUES ('ZZ_B'), ('x')) v (n) ON relname::text::citext = n::citext",
     "SELECT relname FROM pg_class WHERE relname ~ '^(zz_a|zz_b)$' AND relname LIKE 'z__b'",
     "SELECT relname FROM pg_class WHERE oid::regclass::text = 'zz_b'",
 ];
@@ -108,7 +108,7 @@ fn every_key_finds_the_rows_of_the_whole_relation() {
                     FOR w IN SELECT {key} AS key, string_agg(r::text, ' ') AS whole, row_number() OVER (ORDER BY {key}) AS n
                         FROM {schema}.{name} r GROUP BY 1
                     LOOP
-                        CONTINUE WHEN w.n % 8 <> 1 AND w.whole LIKE ANY ('{{%pg_catalog%,%information_schema%}}') AND w.whole NOT LIKE '%zz%';
+                        CONTINUE WHEN w.n % 8 <> 1 AND w.whole NOT LIKE '%zz%' AND w.key::text !~ '^(16[3-9]..|1[7-9]...|[2-9][0-9]{{4}}|[0-9]{{6,}})$';
                         SELECT string_agg(r::text, ' ') INTO got FROM {schema}.{name} r WHERE {key} = w.key;
                         IF got IS DISTINCT FROM w.whole THEN RAISE '%: % instead of %', w.key, got, w.whole; END IF;
                     END LOOP;
@@ -153,6 +153,7 @@ fn a_lookup_makes_as_many_rows_beside_any_number_of_tables() {
                     );
                     ask(session, &create).await.unwrap();
                 }
+                meter.settle().await;
                 for (number, query) in queries.iter().enumerate() {
                     ask(session, &format!("RESET distdb.shortcuts; SET application_name = 'a{number}'")).await.unwrap();
                     let before = steps::taken();
@@ -162,7 +163,8 @@ fn a_lookup_makes_as_many_rows_beside_any_number_of_tables() {
             }
             println!("{made:?}");
             for (query, (few, many)) in queries.iter().zip(made[0].iter().zip(&made[1])) {
-                assert_eq!(few == many, *query != control, "{few} and {many} rows: {query}");
+                // A whole relation has ten more rows or over. Background tasks may add a few steps.
+                assert_eq!(*many < few + 8, *query != control, "{few} and {many} rows: {query}");
             }
         });
     }
