@@ -113,7 +113,7 @@ enum Command {
     Token(token::Token),
     /// List the nodes of a cluster, or remove one
     Node(node::Node),
-    /// Move replicas, or split and merge partitions
+    /// Move replicas, or split and merge tablets
     Partition(partition::Partition),
     /// List running moves, splits and removals, or cancel one
     Job(job::Job),

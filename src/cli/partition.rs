@@ -15,8 +15,8 @@ Examples:
   distdb partition merge 65541 --into 65540                   the reverse
   distdb partition rebuild --dry-run                          after a node was lost: what can be rebuilt
 
-http://127.0.0.1:8000/cluster lists all partitions and replicas. The cluster rebalances automatically and may
-move other replicas in response. It splits partitions until it has about four per core, and merges them when
+http://127.0.0.1:8000/cluster lists all tablets and replicas. The cluster rebalances automatically and may
+move other replicas in response. It splits tablets until it has about four per core, and merges them when
 it has more than eight per core.
 
 These commands act on tablets, which hold parts of many tables. To split or move one table, see
@@ -34,7 +34,8 @@ pub struct Partition {
 enum Command {
     /// Move a replica to another core; runs in the background
     Move {
-        /// Number of the partition
+        /// Number of the tablet
+        #[arg(value_name = "TABLET")]
         partition: u32,
         /// Current location of the replica, such as node1/0
         #[arg(long, value_name = "NODE/CORE")]
@@ -45,22 +46,24 @@ enum Command {
         #[command(flatten)]
         door: Door,
     },
-    /// Merge a partition into another; runs in the background
+    /// Merge a tablet into another; runs in the background
     Merge {
-        /// Number of the partition that will be empty
+        /// Number of the tablet that will be empty
+        #[arg(value_name = "TABLET")]
         partition: u32,
-        /// Number of the partition that receives the rows
-        #[arg(long, value_name = "PARTITION")]
+        /// Number of the tablet that receives the rows
+        #[arg(long, value_name = "TABLET")]
         into: u32,
         #[command(flatten)]
         door: Door,
     },
-    /// Rebuild partitions that have lost too many replicas
+    /// Rebuild tablets that have lost too many replicas
     #[command(long_about = rebuild::LONG_ABOUT)]
     Rebuild(rebuild::Rebuild),
-    /// Split a partition in two; runs in the background
+    /// Split a tablet in two; runs in the background
     Split {
-        /// Number of the partition
+        /// Number of the tablet
+        #[arg(value_name = "TABLET")]
         partition: u32,
         #[command(flatten)]
         door: Door,

@@ -7,14 +7,14 @@ use serde_json::Value;
 
 /// What `distdb partition rebuild --help` says first.
 pub const LONG_ABOUT: &str = "\
-Rebuild the partitions that have lost too many replicas, from the replicas that are left.
+Rebuild the tablets that have lost too many replicas, from the replicas that are left.
 
-First run `distdb node replace` for each node whose data is lost. Only that makes a partition lost, and it keeps the old data \
-directory from joining again. Each partition then continues from the survivor with the most recent log, and gets its other replicas \
+First run `distdb node replace` for each node whose data is lost. Only that makes a tablet lost, and it keeps the old data \
+directory from joining again. Each tablet then continues from the survivor with the most recent log, and gets its other replicas \
 back in the background.
 
-With one of two Raft replicas left, no acknowledged write is lost. With one of three the latest writes may be, and a partition without \
-a survivor starts empty. Both need --accept-data-loss. A transaction that was committing on such a partition may be rolled back in \
+With one of two Raft replicas left, no acknowledged write is lost. With one of three the latest writes may be, and a tablet without \
+a survivor starts empty. Both need --accept-data-loss. A transaction that was committing on such a tablet may be rolled back in \
 all its tables, although its client saw it commit. `distdb status` lists each one.
 
 Most nodes of the cluster must be up. If they are lost, see `distdb recover`.";
@@ -22,12 +22,13 @@ Most nodes of the cluster must be up. If they are lost, see `distdb recover`.";
 /// The arguments of `partition rebuild`.
 #[derive(Args)]
 pub struct Rebuild {
-    /// Number of the partition [default: all that are lost]
+    /// Number of the tablet [default: all that are lost]
+    #[arg(value_name = "TABLET")]
     partition: Option<u32>,
-    /// Show the partitions, their tables and what may be lost, and change nothing
+    /// Show the tablets, their tables and what may be lost, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Rebuild even if acknowledged writes, or all rows of a partition, are lost
+    /// Rebuild even if acknowledged writes, or all rows of a tablet, are lost
     #[arg(long)]
     accept_data_loss: bool,
     /// Rebuild nothing, but remove the rolled-back transactions from `distdb status`
@@ -38,7 +39,7 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
-    /// Sends the request, and prints a line for each partition.
+    /// Sends the request, and prints a line for each tablet.
     pub fn run(self) -> Result<()> {
         if self.dismiss_rollbacks {
             self.door.command("/cluster/rebuild", &[("dismiss_rollbacks", "true")])?;
@@ -57,9 +58,9 @@ impl Rebuild {
 
 fn render(partitions: &[Value], is_dry_run: bool) -> String {
     if partitions.is_empty() {
-        return "no partition is lost; a node's replicas count as lost after `distdb node replace`\n".into();
+        return "no tablet is lost; a node's replicas count as lost after `distdb node replace`\n".into();
     }
-    let mut rows = vec![Vec::from(["partition", "source", "lost", "state", "tables"].map(String::from))];
+    let mut rows = vec![Vec::from(["tablet", "source", "lost", "state", "tables"].map(String::from))];
     for partition in partitions {
         let (source, lost) = match partition["source"].as_str() {
             Some(source) if partition["complete"] == true => (source, "nothing"),

@@ -57,7 +57,7 @@ enum Command {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Name {
-    /// Bytes per second at which a node sends partition snapshots
+    /// Bytes per second at which a node sends tablet snapshots
     MaxTransferRate,
     /// Seconds after which an unreachable node's replicas are rebuilt on other nodes
     ReplaceAfter,

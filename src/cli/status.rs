@@ -1,7 +1,10 @@
 //! `distdb status`: what a running node says about itself over HTTP, as aligned text.
 
 use super::{complain, door::Door, http, show, table};
-use crate::{Error, Result, base::sqlstate::SqlState};
+use crate::{
+    Error, Result,
+    base::{features::Features, sqlstate::SqlState},
+};
 use clap::Args;
 use serde_json::Value;
 
@@ -28,7 +31,7 @@ pub struct Status {
     /// Print the metrics instead
     #[arg(long)]
     metrics: bool,
-    /// Exit with 1 unless every partition stays available without this node
+    /// Exit with 1 unless every tablet stays available without this node
     #[arg(long, conflicts_with = "metrics")]
     safe_to_stop: bool,
 }
@@ -90,26 +93,21 @@ fn render(value: &Value, ready: bool) -> String {
     let title = |key: &str| match key {
         "ailing_replicas" => "unhealthy replicas".into(),
         "tables_without_spare" => "tables that tolerate no failure".into(),
-        "troubles" => "problems".into(),
-        key => key.replace("under_", "under-").replace('_', " "),
+        key => heading(key),
     };
-    let mut rows = Vec::new();
-    if let Some(status) = value["status"].as_str() {
-        let is_outage = value["availability"]["unavailable_partitions"].as_u64().is_some_and(|count| count > 0);
-        let status = if is_outage { "unavailable" } else { status };
-        let first_problem = value["troubles"][0]["problem"].as_str();
-        rows.push(vec!["status".into(), first_problem.map_or(status.into(), |problem| format!("{status}: {problem}"))]);
-    }
+    let mut rows = problems(value);
     rows.push(vec!["serves statements".to_string(), if ready { "yes" } else { "no" }.to_string()]);
     if let Some(is_safe) = value["safe_to_stop"].as_bool() {
         let answer = if is_safe { "yes".into() } else { format!("no: {}", plain(&value["stop_blockers"])) };
         rows.push(vec!["safe to stop".into(), answer]);
     }
     let mut tables = String::new();
-    for (key, value) in
-        members.iter().filter(|(key, _)| !["status", "safe_to_stop", "stop_blockers"].contains(&key.as_str()))
+    for (key, value) in members
+        .iter()
+        .filter(|(key, _)| !["status", "safe_to_stop", "stop_blockers", "troubles"].contains(&key.as_str()))
     {
         match value {
+            Value::Array(enabled) if key == "features" => rows.extend(missing_features(enabled)),
             Value::Array(items) if items.first().is_some_and(Value::is_object) => {
                 tables.push_str(&format!("\n{}\n{}", title(key), table::render(&objects(items), true)));
             }
@@ -127,11 +125,46 @@ fn render(value: &Value, ready: bool) -> String {
     table::render(&rows, false) + &tables
 }
 
+/// What `/health` calls partitions are tablets.
+fn heading(key: &str) -> String {
+    key.replace("under_", "under-").replace("partition", "tablet").replace('_', " ")
+}
+
+/// The first lines: the status, and each problem with its remedy.
+fn problems(health: &Value) -> Vec<Vec<String>> {
+    let Some(status) = health["status"].as_str() else { return Vec::new() };
+    let is_outage = health["availability"]["unavailable_partitions"].as_u64().is_some_and(|count| count > 0);
+    let mut rows = vec![vec!["status".to_owned(), if is_outage { "unavailable" } else { status }.to_owned()]];
+    for (number, trouble) in health["troubles"].as_array().into_iter().flatten().enumerate() {
+        let core = trouble["core"].as_u64().map_or(String::new(), |core| format!(" (core {core})"));
+        let problem = plain(&trouble["problem"]) + &core;
+        match number {
+            0 => rows[0][1].push_str(&format!(": {problem}")),
+            _ => rows.push(vec!["problem".into(), problem]),
+        }
+        rows.extend(trouble["remedy"].as_str().map(|remedy| vec!["remedy".into(), remedy.into()]));
+    }
+    rows
+}
+
+/// A line with the features of this program that the cluster has not enabled, if there are any.
+fn missing_features(enabled: &[Value]) -> Option<Vec<String>> {
+    const NAMES_MAX: usize = 5;
+    let mut missing = Features::supported().names();
+    missing.retain(|name| !enabled.iter().any(|other| other.as_str() == Some(name.as_str())));
+    let rest = missing.len().saturating_sub(NAMES_MAX);
+    missing.truncate(NAMES_MAX);
+    missing.extend((rest > 0).then(|| format!("and {rest} more")));
+    (!missing.is_empty()).then(|| vec!["features not enabled".into(), missing.join(", ")])
+}
+
 /// A line of names, then the values of each object.
 fn objects(items: &[Value]) -> Vec<Vec<String>> {
-    let names: Vec<&String> =
+    let mut names: Vec<&String> =
         items.first().and_then(Value::as_object).into_iter().flatten().map(|(name, _)| name).collect();
-    let mut rows = vec![names.iter().map(|name| name.replace('_', " ")).collect()];
+    // The number of features matters only if a node has fewer than another.
+    names.retain(|name| *name != "features" || items.iter().any(|item| item["features"] != items[0]["features"]));
+    let mut rows = vec![names.iter().map(|name| heading(name)).collect()];
     rows.extend(items.iter().map(|item| names.iter().map(|name| plain(&item[name.as_str()])).collect()));
     rows
 }

@@ -13,7 +13,7 @@ Check that the data of a running node or cluster is consistent, and name each ba
 
   Indexes       every row has its entries, with the right INCLUDE values, and every entry has its row
   Constraints   NOT NULL, CHECK, domains, primary and unique keys, foreign keys
-  Replicas      all replicas of a partition have the same rows, in every replication mode
+  Replicas      all replicas of a tablet have the same rows, in every replication mode
 
 It checks every table of every database through any one node, and needs an administrator's credentials if the node has passwords. \
 It takes no locks and changes no rows. Clients may go on writing: their writes cause no findings. It reads all rows and index \

@@ -60,6 +60,7 @@ fn names(config: &NodeConfig) -> Vec<Rule> {
     let mut rules = vec![name("node_id", &config.node_id)];
     let is_consistent = !config.scalable || config.defaults != Some(super::Defaults::Distdb);
     rules.push(rule("defaults", is_consistent, "`scalable` includes PostgreSQL's defaults", "Set only one of them."));
+    rules.extend(config.cpus.flaw().map(|flaw| rule("cpus", false, flaw, super::Cpus::HINT)));
     if let Some(zone) = &config.zone {
         let complaint = format!("\"{zone}\" is not a valid zone name");
         rules.push(rule("zone", config.parsed_zone().is_some(), complaint, super::Zone::HINT));

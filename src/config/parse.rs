@@ -1,7 +1,7 @@
 //! From text to values: the file's keys, then each setting. What values are good for a node is asked in `check.rs`.
 
 use super::{
-    ClusterNode, IoBackend, Machine, NodeAddress, NodeConfig, Origin, Password, Reads, SETTINGS, Value,
+    ClusterNode, Cpus, IoBackend, Machine, NodeAddress, NodeConfig, Origin, Password, Reads, SETTINGS, Value,
     check::{check, check_each},
     invalid,
 };
@@ -43,7 +43,7 @@ pub fn file(name: &str, text: &str, values: &mut BTreeMap<&'static str, Value>) 
             return Err(invalid(format!("{name}: unknown setting \"{key}\"")).with_hint(hint));
         };
         let origin = Origin::File(name.to_string());
-        let text = plain(&value).ok_or_else(|| {
+        let text = plain(&key, &value).ok_or_else(|| {
             invalid(format!("{key} in {name}: a {} does not belong here", value.type_str()))
                 .with_hint(format!("{}. Write text or a number.", setting.help))
         })?;
@@ -72,12 +72,14 @@ fn look_alike(text: &str, offset: usize) -> Option<(usize, char, (&'static str, 
 }
 
 /// Text, numbers and lists of text as the flags would give them.
-fn plain(value: &toml::Value) -> Option<String> {
+fn plain(key: &str, value: &toml::Value) -> Option<String> {
     match value {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),
         toml::Value::Array(items) => {
-            let items: Option<Vec<&str>> = items.iter().map(toml::Value::as_str).collect();
+            let is_item = |item: &toml::Value| item.is_str() || (key == "cpus" && item.is_integer());
+            let items: Option<Vec<String>> =
+                items.iter().map(|item| if is_item(item) { plain(key, item) } else { None }).collect();
             items.map(|items| items.join(","))
         }
         _ => None,
@@ -118,7 +120,8 @@ fn written(values: &BTreeMap<&'static str, Value>, key: &str) -> String {
 fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<NodeConfig> {
     let defaults = NodeConfig::default();
     let port = |key, default| values.get(key).map_or(Ok(default), port);
-    let cores = values.get("cores").map_or(Ok(machine.default_cores()), number)?;
+    let cpus = values.get("cpus").map_or(Ok(Cpus::Auto), cpus)?;
+    let cores = values.get("cores").map_or(Ok(cpus.default_cores(machine)), number)?;
     let folder = |key| values.get(key).map(directory).transpose();
     let text = |key| values.get(key).map(|value| value.text.clone());
     let memory_bytes =
@@ -147,6 +150,7 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         wal_dir: folder("wal_dir")?,
         cores,
         cores_are_explicit: values.contains_key("cores"),
+        cpus,
         memory_bytes,
         cache_bytes: values.get("cache_size").map(|value| size_or_share(value, memory_bytes)).transpose()?,
         io_backend: values.get("io_backend").map_or(Ok(defaults.io_backend), io_backend)?,
@@ -180,6 +184,10 @@ pub(super) fn expand_home(path: PathBuf, home: Option<PathBuf>) -> Result<PathBu
         _ => Err(invalid(format!("cannot expand the ~ in \"{}\"", path.display()))
             .with_hint("Give the full path. For a directory whose name starts with ~, put ./ in front.")),
     }
+}
+
+fn cpus(value: &Value) -> Result<Cpus> {
+    Cpus::from_str(&value.text).map_err(|error| value.refuse(error.message(), Cpus::HINT))
 }
 
 fn port(value: &Value) -> Result<u16> {

@@ -128,8 +128,8 @@ impl Availability {
     pub fn outage(&self, catalog: &Catalog, role: Option<RoleId>) -> Option<String> {
         let count = match self.unavailable.len() {
             0 => return None,
-            1 => format!("1 of {} partitions is unavailable", self.partitions),
-            several => format!("{several} of {} partitions are unavailable", self.partitions),
+            1 => format!("1 of {} tablets is unavailable", self.partitions),
+            several => format!("{several} of {} tablets are unavailable", self.partitions),
         };
         let mut affected = Vec::from_iter(self.is_catalog_down.then(|| "the catalog".to_owned()));
         affected.extend(table_names(catalog, role, &self.unavailable_tables(catalog)));

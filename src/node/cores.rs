@@ -16,7 +16,7 @@ use crate::{
         sqlstate::SqlState,
     },
     cluster::{Change, Topology},
-    config::NodeConfig,
+    config::{Machine, NodeConfig},
     control::topology_file,
     coordinator::Coordinator,
     env::{self, Env},
@@ -36,9 +36,13 @@ const DEPTH_MAX: usize = 3;
 
 /// Gives settings without a chosen number of cores that of their data folder, so that a node restarts under another CPU quota.
 pub fn of_folder(config: NodeConfig) -> NodeConfig {
-    // What is wrong with the folder is reported when it is opened.
-    if config.has_chosen_cores() || folder::is_new(&config).unwrap_or(true) {
+    if config.has_chosen_cores() {
         return config;
+    }
+    // What is wrong with the folder is reported when it is opened.
+    if folder::is_new(&config).unwrap_or(true) {
+        let cores = config.cpus.default_cores(&Machine::read());
+        return config.with_stored_cores(cores);
     }
     let folder = config.data_dir.clone();
     match env::glommio::block_on(move |env| async move { Identity::read(&env, &folder).await }) {

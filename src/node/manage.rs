@@ -73,7 +73,7 @@ pub fn unreachable_nodes(shard: &Shard, availability: &Availability) -> Option<V
         several => format!("{} are", several.join(", ")),
     };
     let margin = match availability.tolerated_failures {
-        None => "some partitions have no majority".into(),
+        None => "some tablets have no majority".into(),
         Some(0) => "no further node may be lost".into(),
         Some(more) => format!("{more} more may be lost"),
     };
@@ -146,7 +146,7 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
         if !out.is_empty() {
             why.push(format!("{} replicas here out of service", out.len()));
         }
-        return Err(format!("{lost} of {all} partitions have no majority: {}", why.join(", ")));
+        return Err(format!("{lost} of {all} tablets have no majority: {}", why.join(", ")));
     }
     // What a replica here does not hear of may be there, and be found by way of others.
     let leaderless = ailing().filter(|one| one.ailment == Ailment::Leaderless && counts(one.tablet));
@@ -154,7 +154,7 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
     let confirmed = join_all(leaderless.map(|one| Box::pin(confirm(one))).collect()).await;
     match confirmed.iter().filter(|answer| !matches!(answer, Some(Ok(_)))).count() {
         0 => Ok(()),
-        lost => Err(format!("this node reaches no leader of {lost} of {all} partitions")),
+        lost => Err(format!("this node reaches no leader of {lost} of {all} tablets")),
     }
 }
 
@@ -162,7 +162,7 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
 pub fn awaited(shard: &Shard) -> String {
     let Some(topology) = replicated(shard) else { return "the node is loading its catalog".into() };
     match &missing(shard, &topology)[..] {
-        [] => "waiting for the leader of the partition that holds the catalog".into(),
+        [] => "waiting for the leader of the tablet that holds the catalog".into(),
         [one] => format!("waiting for a majority: {one} does not answer"),
         several => format!("waiting for a majority: {} do not answer", several.join(", ")),
     }

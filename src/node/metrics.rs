@@ -166,9 +166,9 @@ pub async fn show_usage(registry: &Registry, shard: &Shard, statuses: &[Status])
         metrics.node.iter().for_each(|node| show_node(&shown, node));
     }
     let (first, availability) = (registry.shard(0), Availability::of(shard, statuses));
-    let help = "Partitions of which this node reaches too few replicas to serve them";
+    let help = "Tablets of which this node reaches too few replicas to serve them";
     first.gauge("distdb_partitions_unavailable", help, &[]).set(availability.unavailable.len() as i64);
-    let help = "Available partitions with a replica that is unreachable or unfit";
+    let help = "Available tablets with a replica that is unreachable or unfit";
     first.gauge("distdb_partitions_under_replicated", help, &[]).set(availability.under_replicated.len() as i64);
     super::zone_health::show(&first, shard, &availability);
 }

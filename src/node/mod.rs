@@ -87,6 +87,7 @@ mod metrics;
 pub mod migrate;
 #[doc(hidden)]
 pub mod offline;
+mod pinning;
 mod ports;
 mod progress;
 #[doc(hidden)]
@@ -123,8 +124,8 @@ pub use transaction::{LockStrategy, Transaction, TransactionOptions};
 
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
-    config::{Machine, NodeConfig},
-    coordinator::{Coordinator, TransactionRegistry},
+    config::{Cpus, NodeConfig},
+    coordinator::{Coordinator, NodeAccess, TransactionRegistry},
     env::{
         self,
         glommio::ShardThread,
@@ -152,6 +153,7 @@ const COMMANDS_MAX: usize = 1024;
 /// A running node.
 pub struct Node {
     config: NodeConfig,
+    cpus: Cpus,
     commands: Vec<Sender<Command>>,
     /// By core.
     in_flight: Vec<Arc<call::InFlight>>,
@@ -179,6 +181,7 @@ impl Node {
         let _backend = config.select_io_backend()?;
         let config = cores::of_folder(config);
         config.check()?;
+        pinning::check(&config)?;
         let _until_it_serves = ports::claim(&config)?;
         folder::check(&config)?;
         security::check(&config)?;
@@ -234,6 +237,7 @@ impl Node {
         let (reports, reported) = mpsc::channel();
         let mut node = Node {
             config: wanted,
+            cpus: Cpus::Unpinned,
             commands,
             in_flight: (0..shards).map(|_| Arc::default()).collect(),
             threads: Vec::new(),
@@ -241,14 +245,13 @@ impl Node {
             _lock: lock,
         };
         let (mut clients, transactions) = (env::local_parts(cores).into_iter(), TransactionRegistry::default());
-        let access = crate::coordinator::NodeAccess::new(&config.data_dir);
-        let divergent = recorder::DivergentRows::default();
+        let (access, divergent) = (NodeAccess::new(&config.data_dir), recorder::DivergentRows::default());
         let each = receivers.into_iter().zip(AtWork::of_cores(shards));
-        let (cpus, is_crowded) = choose_cpus(&config, cores, cluster.as_deref())?;
+        let (cpus, is_crowded) = pinning::choose(&config, cores, cluster.as_deref())?;
         for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(mailboxes).zip(each) {
             let start = serve::Start {
                 id: ShardId(number),
-                config: config.clone(),
+                config: NodeConfig { cpus: cpus.clone(), ..config.clone() },
                 cores: cores as u16,
                 is_resizing: folder.target_cores.is_some(),
                 hot_spot_interval: host.hot_spot_interval().filter(|_| is_new && cluster.is_none()),
@@ -266,7 +269,7 @@ impl Node {
                 divergent: Some(divergent.clone()),
                 local: clients.next(),
             };
-            node.spawn(cpus[usize::from(number) % cores], is_crowded, start, mailbox)?;
+            node.spawn(cpus.of_shard(number.into()), is_crowded, start, mailbox)?;
         }
         drop(reports);
         launched(&node.commands);
@@ -275,9 +278,9 @@ impl Node {
             folder::finish_migration(&node.config.data_dir)?;
         }
         let routes = node.routes.clone();
-        node.run_on(ShardId(0), |coordinator| async move {
-            let shard = coordinator.shard();
-            shard.tasks().spawn(env::TaskClass::Query, routes.follow(shard.router().clone()));
+        node.cpus = node.run_on(ShardId(0), |core| async move {
+            core.shard().tasks().spawn(env::TaskClass::Query, routes.follow(core.shard().router().clone()));
+            pinning::in_effect(&cpus)
         })?;
         Ok(node)
     }
@@ -345,6 +348,11 @@ impl Node {
         let tablet = self.run_on(ShardId(0), locate)??;
         let Some(owner) = self.routes.core_of_tablet(tablet) else { return Ok(None) };
         self.run_on(owner, move |core| async move { core.shard().tablets().peek(tablet).map(|_| owner) })
+    }
+
+    /// The CPUs that its shards are pinned to. Never [`Cpus::Auto`].
+    pub fn cpus(&self) -> &Cpus {
+        &self.cpus
     }
 
     /// The settings it runs with.
@@ -424,7 +432,7 @@ pub fn run(config: NodeConfig) -> Result<()> {
         }
         started => started?,
     };
-    security::announce(&node.config, node.shards());
+    security::announce(&node.config, node.shards(), node.cpus());
     if let Some(folder) = &node.config.socket_dir {
         tracing::info!("serving on a Unix socket: psql -h {} -p {} distdb", folder.display(), node.config.pg_port);
     }
@@ -438,19 +446,4 @@ fn probe(config: &NodeConfig) -> Result<()> {
     let told = problems.iter().map(ToString::to_string);
     let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "this machine cannot run a node yet");
     Err(error.with_detail(told.collect::<Vec<_>>().join("\n")))
-}
-
-/// The CPU that each of so many cores is pinned to, if any, and whether shards must share CPUs.
-fn choose_cpus(
-    config: &NodeConfig,
-    cores: usize,
-    cluster: Option<&cluster::Cluster>,
-) -> Result<(Vec<Option<usize>>, bool)> {
-    let cpus = env::cpu::available().map_err(|error| Error::io("cannot read the list of CPUs", error))?;
-    // Several nodes of a cluster may share a machine, each with a part of its processors.
-    let others = cores * cluster.map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
-    let is_crowded = config.cores > cores
-        || cluster.is_some_and(|cluster| cluster.cores_of_machine(config.peer_address().ip()) > cpus.len());
-    let is_pinned = !Machine::read().has_quota_below(cpus.len());
-    Ok(((0..cores).map(|core| is_pinned.then_some(cpus[(others + core) % cpus.len()])).collect(), is_crowded))
 }

@@ -100,10 +100,10 @@ async fn plan(shard: &Shard, topology: &Topology, only: Option<TabletId>) -> Res
     let Some(id) = only.filter(|_| rebuilds.is_empty()) else { return Ok(rebuilds) };
     let (message, hint) = match topology.tablets.contains_key(&id) {
         true => (
-            format!("partition {id} is not lost"),
+            format!("tablet {id} is not lost"),
             "Start the nodes that are down. If the data of one is lost, run `distdb node replace` first.",
         ),
-        false => (format!("there is no partition {id}"), "Leave out the number to rebuild all lost partitions."),
+        false => (format!("there is no tablet {id}"), "Leave out the number to rebuild all lost tablets."),
     };
     Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
 }
@@ -117,7 +117,7 @@ fn check_lossless(catalog: &Catalog, rebuilds: &[Rebuild]) -> Result<()> {
     let names = table_names(catalog, Some(RoleId::ADMINISTRATOR), &tables).join(", ");
     Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the rebuild may lose acknowledged writes")
         .with_detail(format!("Nothing was changed. The tables are: {names}."))
-        .with_hint("--dry-run shows each partition. Add --accept-data-loss, or drop the tables and restore them."))
+        .with_hint("--dry-run shows each tablet. Add --accept-data-loss, or drop the tables and restore them."))
 }
 
 fn describe(topology: &Topology, catalog: &Catalog, rebuild: &Rebuild) -> Value {

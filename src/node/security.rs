@@ -98,7 +98,7 @@ pub async fn settle(security: &Security, config: &NodeConfig, coordinator: &Coor
 }
 
 /// Says in the log who is served, and where.
-pub fn announce(config: &NodeConfig, shards: u16) {
+pub fn announce(config: &NodeConfig, shards: u16, cpus: &crate::config::Cpus) {
     let (host, port, http) =
         (config.client_host(), config.pg_port, SocketAddr::new(config.client_host(), config.http_port));
     let user = if access::has_control_token(&config.data_dir) {
@@ -115,7 +115,7 @@ pub fn announce(config: &NodeConfig, shards: u16) {
         tracing::info!("the console is at http://{http}/");
         ""
     };
-    tracing::info!(shards, "serving: psql -h {host} -p {port}{user} distdb");
+    tracing::info!(shards, %cpus, "serving: psql -h {host} -p {port}{user} distdb");
 }
 
 async fn await_password(security: Security, coordinator: Coordinator) {

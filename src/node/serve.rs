@@ -10,7 +10,7 @@ use super::{
     door::{self, Stage},
     drivers::DriverListener,
     folder, ports,
-    recorder::{self, DivergentRows},
+    recorder::{self, DivergentRows, Recorder},
     security,
 };
 use crate::{
@@ -146,7 +146,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     coordinator.share_transactions(start.transactions);
     coordinator.share_access(start.access);
     stage.replace(Stage::Waiting(shard.clone()));
-    let mut core = Core { env, config, shard, coordinator, security, stage, http };
+    let mut core = Core { env, config, shard, coordinator, security, stage, http, recorder: None };
     if id == ShardId(0)
         && let Some(Err(error)) = orders.unless_stopped(core.lead_start(&commands, start.hot_spot_interval)).await
     {
@@ -366,6 +366,7 @@ struct Core {
     /// How far it has come.
     stage: Rc<RefCell<Stage>>,
     http: Option<http::Server>,
+    recorder: Option<Rc<Recorder>>,
 }
 
 impl Core {
@@ -402,11 +403,11 @@ impl Core {
         }
     }
 
-    fn start_jobs(&self, divergent: Option<DivergentRows>) {
+    fn start_jobs(&mut self, divergent: Option<DivergentRows>) {
         self.coordinator.keep_figures();
         self.coordinator.reshape();
         if let Some(divergent) = divergent {
-            recorder::start(&self.coordinator, &self.config, divergent);
+            self.recorder = recorder::start(&self.coordinator, &self.config, divergent);
         }
     }
 
@@ -512,6 +513,7 @@ impl Core {
         self.shard.router().disconnect().await;
         let closed = self.shard.close().await;
         self.coordinator.access().flush_audit();
+        self.recorder.iter().for_each(|recorder| recorder.finish(&self.shard));
         // Last, because `distdb stop` takes the closed port for the end of the node.
         if let Some(http) = self.http {
             http.stop().await;

@@ -106,14 +106,14 @@ fn nodes_come_and_go_under_load() {
     assert!(refused.contains("holds the catalog"), "{refused}");
     let whole = before.iter().find(|partition| partition["parts"] == 4).expect("one that was not split");
     let begun = distdb(&nodes[0], &["partition", "split", &whole["partition"].to_string()]).unwrap();
-    assert!(begun.contains(&format!("split partition {}", whole["partition"])), "{begun}");
+    assert!(begun.contains(&format!("split tablet {}", whole["partition"])), "{begun}");
     wait_until(&nodes[0], "the split", |_| partitions(&nodes[0]).len() > before.len());
     wait_until(&nodes[0], "the end of the split", is_at_rest);
     let after = partitions(&nodes[0]);
     let new = after.last().expect("the new one")["partition"].to_string();
     let merging = ["partition", "merge", &new, "--into", &whole["partition"].to_string()];
     let begun = distdb(&nodes[1], &merging).unwrap();
-    assert!(begun.contains(&format!("merge partition {new}")), "{begun}");
+    assert!(begun.contains(&format!("merge tablet {new}")), "{begun}");
     // An empty one stays.
     let is_empty = || partitions(&nodes[0]).last().is_some_and(|partition| partition["parts"] == 0);
     wait_until(&nodes[0], "the merge", |health| is_at_rest(health) && is_empty());
@@ -179,7 +179,7 @@ fn the_copies_of_a_dead_node_are_made_anew() {
     let partition = partitions.iter().find(there).expect("one that has a replica there")["partition"].to_string();
     let moving = ["partition", "move", &partition, "--from", "node1/0", "--to", "node1/1"];
     let begun = distdb(&nodes[1], &moving).unwrap();
-    assert!(begun.contains(&format!("move partition {partition}")), "{begun}");
+    assert!(begun.contains(&format!("move tablet {partition}")), "{begun}");
     wait_until(&nodes[1], "the move", is_at_rest);
 
     told.stop.store(true, Ordering::Release);

@@ -33,7 +33,7 @@ fn tables_whose_replicas_are_lost_are_skipped_dropped_rebuilt_and_restored() {
     wait_until(&nodes[0], "the placement", is_at_rest);
     let said = distdb(&nodes[0], &["backup", text(&place)]).unwrap();
     let whole = said.split_once("are saved in ").unwrap().1.lines().next().unwrap();
-    assert_says(&distdb(&nodes[0], &["partition", "rebuild"]).unwrap(), &["no partition is lost"]);
+    assert_says(&distdb(&nodes[0], &["partition", "rebuild"]).unwrap(), &["no tablet is lost"]);
 
     nodes.remove(2).kill();
     plan.lose_data(2);

@@ -127,7 +127,7 @@ fn a_pause_and_lost_writes_are_problems_of_nodes_that_stay_ready() {
     let tablet = rows(&mut first, "SELECT min(tablet) FROM system.partitions WHERE table_name = 'records'").concat();
     let split = ["partition", "split", &tablet, "--http-port", &nodes[0].http_port.to_string()];
     eventually("the split", || distdb(&split).status.success());
-    await_event(&nodes[0], "job_finished", "split partition");
+    await_event(&nodes[0], "job_finished", "split tablet");
 }
 
 #[test]

@@ -133,7 +133,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} cannot serve {{ $value }} partitions"
+          summary: "{{ $labels.instance }} cannot serve {{ $value }} tablets"
           runbook: docs/runbook.md#distdbpartitionsunavailable
 
       - alert: DistdbPartitionsUnderReplicated
@@ -142,7 +142,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} partitions lack a replica"
+          summary: "{{ $value }} tablets lack a replica"
           runbook: docs/runbook.md#distdbpartitionsunderreplicated
 
       - alert: DistdbZoneCritical

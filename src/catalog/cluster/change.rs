@@ -209,7 +209,7 @@ impl Topology {
         let copies = self.tablets.iter().filter(|(id, _)| !unused.contains(id)).map(needed).max().unwrap_or(1);
         if left < copies.max(1) {
             let message =
-                format!("\"{name}\" cannot leave: {left} nodes would be left for {copies} replicas of each partition");
+                format!("\"{name}\" cannot leave: {left} nodes would be left for {copies} replicas of each tablet");
             return Err(refused(
                 message,
                 "Add a node first: distdb start --join. If its data is lost, use `distdb node replace`.",
@@ -221,7 +221,7 @@ impl Topology {
     fn tablet(&mut self, id: TabletId) -> Result<&mut Tablet> {
         self.tablets
             .get_mut(&id)
-            .ok_or_else(|| refused(format!("there is no partition {id}"), "`SHOW JOBS` and /cluster name them."))
+            .ok_or_else(|| refused(format!("there is no tablet {id}"), "`SHOW JOBS` and /cluster name them."))
     }
 
     fn invite(&mut self, token: &str, until: u64, now: u64) -> Result<()> {
@@ -331,7 +331,7 @@ impl Topology {
         let tablet = self.tablet(id)?;
         let place = tablet.wanted.iter().position(|place| place.seat == from);
         let place = place
-            .ok_or_else(|| refused(format!("partition {id} has no replica there"), "/cluster shows where they are."))?;
+            .ok_or_else(|| refused(format!("tablet {id} has no replica there"), "/cluster shows where they are."))?;
         if tablet.wanted.iter().any(|other| other.seat.node == to.node && other.seat.node != from.node) {
             return Err(has_one(id));
         }
@@ -375,7 +375,7 @@ impl Topology {
         }
         let tablet = self.tablet(id)?;
         if tablet.partitions == 0 {
-            return Err(refused(format!("partition {id} is empty"), "Choose another one: /cluster shows them."));
+            return Err(refused(format!("tablet {id} is empty"), "Choose another one: /cluster shows them."));
         }
         let (half, anchor) = ((tablet.partitions / 2).max(1), tablet.anchor);
         tablet.partitions = (tablet.partitions - half).max(1);
@@ -394,16 +394,16 @@ impl Topology {
         self.check_reshapable(id)?;
         self.check_reshapable(into)?;
         if id == into {
-            return Err(refused("a partition cannot be merged with itself", "Name two of them: /cluster shows all."));
+            return Err(refused("a tablet cannot be merged with itself", "Name two of them: /cluster shows all."));
         }
         let pool = self.tablet(into)?.pool;
         let tablet = self.tablet(id)?;
         if tablet.pool != pool {
-            let message = format!("partitions {id} and {into} are replicated differently");
+            let message = format!("tablets {id} and {into} are replicated differently");
             return Err(refused(message, "Choose two that hold tables with the same options."));
         }
         if tablet.partitions == 0 {
-            return Err(refused(format!("partition {id} is empty"), "The next split will use it."));
+            return Err(refused(format!("tablet {id} is empty"), "The next split will use it."));
         }
         tablet.emptied_into = Some(into);
         let all = std::mem::take(&mut tablet.partitions);
@@ -416,16 +416,16 @@ impl Topology {
     fn check_reshapable(&mut self, id: TabletId) -> Result<()> {
         self.tablet(id)?;
         if self.is_multi(id) {
-            let message = format!("partition {id} holds multi-leader tables, so it cannot be split or merged");
+            let message = format!("tablet {id} holds multi-leader tables, so it cannot be split or merged");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                 .with_hint("Split or merge the partitions of its tables: POST /cluster/actions/split_partition."));
         }
         if self.is_reshaped(id) || self.tablet(id)?.is_surplus {
-            let message = format!("partition {id} is being split or merged already");
+            let message = format!("tablet {id} is being split or merged already");
             return Err(refused(message, "`SHOW JOBS` shows how that goes on; try again when it is over."));
         }
         if id == TabletId::FIRST_REPLICATED {
-            let message = format!("partition {id} holds the catalog, and no tables");
+            let message = format!("tablet {id} holds the catalog, and no tables");
             return Err(refused(message, "Choose another one: /cluster shows them."));
         }
         Ok(())
@@ -474,7 +474,7 @@ impl Tablet {
 }
 
 fn has_one(id: TabletId) -> Error {
-    let message = format!("the node has a replica of partition {id} already");
+    let message = format!("the node has a replica of tablet {id} already");
     refused(message, "Two replicas on one node would be lost together; choose another.")
 }
 

@@ -108,16 +108,16 @@ impl Topology {
     pub fn describe_change(&self, change: &Change) -> String {
         match change {
             Change::Move { tablet, from, to } => {
-                format!("partition {tablet} moves from {} to {}", self.describe(*from), self.describe(*to))
+                format!("tablet {tablet} moves from {} to {}", self.describe(*from), self.describe(*to))
             }
             Change::Copy { tablet, to } => {
-                format!("partition {tablet} gets one more replica, on {}", self.describe(*to))
+                format!("tablet {tablet} gets one more replica, on {}", self.describe(*to))
             }
-            Change::Split { tablet, .. } => format!("partition {tablet} is split"),
-            Change::Merge { tablet, into } => format!("partition {tablet} goes into partition {into}"),
-            Change::Lead { tablet, node } => format!("partition {tablet} is led by {}", self.name_of(*node)),
-            Change::Reshaped { tablet, other } => format!("partitions {tablet} and {other} have their rows"),
-            Change::Settle { tablet, .. } => format!("partition {tablet} has its replicas"),
+            Change::Split { tablet, .. } => format!("tablet {tablet} is split"),
+            Change::Merge { tablet, into } => format!("tablet {tablet} goes into tablet {into}"),
+            Change::Lead { tablet, node } => format!("tablet {tablet} is led by {}", self.name_of(*node)),
+            Change::Reshaped { tablet, other } => format!("tablets {tablet} and {other} have their rows"),
+            Change::Settle { tablet, .. } => format!("tablet {tablet} has its replicas"),
             Change::Relocate { node, .. } => format!("{} listens elsewhere", self.name_of(*node)),
             Change::Describe { node, .. } => format!("{} announces its version", self.name_of(*node)),
             Change::SetZone { node, .. } => format!("{} announces its zone", self.name_of(*node)),
@@ -126,16 +126,16 @@ impl Topology {
             Change::Leave { name } => format!("{name} leaves"),
             Change::Replace { name, .. } => format!("{name} is replaced"),
             Change::Renew(replicas) => format!("{} replicas are rebuilt", replicas.len()),
-            Change::Rebuild(tablets) => format!("{} lost partitions are rebuilt", tablets.len()),
+            Change::Rebuild(tablets) => format!("{} lost tablets are rebuilt", tablets.len()),
             Change::NoteRollback { transaction, .. } => format!("transaction {transaction} is rolled back"),
             Change::DismissRollbacks => "the list of rolled-back transactions is emptied".into(),
-            Change::ShrinkSystem { node } => format!("{} leaves the system partition", self.name_of(*node)),
+            Change::ShrinkSystem { node } => format!("{} leaves the system tablet", self.name_of(*node)),
             Change::Name(id) => format!("the cluster gets the number {id}"),
             Change::Set { name, .. } => format!("{name} is set"),
             Change::ClaimPool(_) => "tablets are provided for a table".into(),
             Change::Spread(step) => step.describe(self),
             Change::RemoveTablets { tablets, .. } => format!("{} unused tablets are removed", tablets.len()),
-            Change::Transfer { tablet, to, .. } => format!("partition {tablet} moves to {}", self.name_of(*to)),
+            Change::Transfer { tablet, to, .. } => format!("tablet {tablet} moves to {}", self.name_of(*to)),
             Change::Leadership(_) => "leaders or followers change".into(),
             Change::Cancel(job) => format!("job {job} is cancelled"),
             Change::ExpirePause => "balancing resumes".into(),
@@ -171,14 +171,13 @@ pub fn jobs_with_ids(topology: &Topology) -> Vec<(JobId, Job)> {
     let moving = moving.map(|(id, tablet)| (replica_job_id(*id, tablet), replica_job(topology, *id, tablet)));
     let filled = topology.tablets.iter().filter_map(|(id, tablet)| Some((id, tablet, tablet.filled_from?)));
     let splitting = filled.map(|(id, tablet, from)| {
-        let state =
-            format!("{} of its {} parts go to partition {id}", tablet.partitions, tablet.partitions + left(&from));
-        (JobId::Split(*id), Job { job: format!("split partition {from}"), state })
+        let state = format!("{} of its {} parts go to tablet {id}", tablet.partitions, tablet.partitions + left(&from));
+        (JobId::Split(*id), Job { job: format!("split tablet {from}"), state })
     });
     let emptied = topology.tablets.iter().filter_map(|(id, tablet)| Some((id, tablet.emptied_into?)));
     let merging = emptied.map(|(id, into)| {
-        let state = format!("all its parts go to partition {into}");
-        (JobId::Merge(*id), Job { job: format!("merge partition {id}"), state })
+        let state = format!("all its parts go to tablet {into}");
+        (JobId::Merge(*id), Job { job: format!("merge tablet {id}"), state })
     });
     let mut jobs = Vec::from_iter(leaving.chain(moving).chain(splitting).chain(merging));
     // It fills the gaps between the other jobs, so that an empty list means that the cluster is at rest.
@@ -202,8 +201,8 @@ pub fn incoming_replica(tablet: &Tablet) -> Option<Place> {
 fn replica_job(topology: &Topology, id: TabletId, tablet: &Tablet) -> Job {
     let from = Vec::from_iter(tablet.going.iter().map(|place| topology.describe(place.seat))).join(", ");
     match incoming_replica(tablet).map(|place| topology.describe(place.seat)) {
-        None => Job { job: format!("remove a replica of partition {id}"), state: format!("from {from}") },
-        Some(to) if from.is_empty() => Job { job: format!("copy partition {id}"), state: format!("to {to}") },
-        Some(to) => Job { job: format!("move partition {id}"), state: format!("from {from} to {to}") },
+        None => Job { job: format!("remove a replica of tablet {id}"), state: format!("from {from}") },
+        Some(to) if from.is_empty() => Job { job: format!("copy tablet {id}"), state: format!("to {to}") },
+        Some(to) => Job { job: format!("move tablet {id}"), state: format!("from {from} to {to}") },
     }
 }

@@ -158,7 +158,7 @@ impl Topology {
         if let Some(full) = seats.iter().find(|seat| self.places_at(**seat).count() >= REPLICAS_PER_CORE_MAX) {
             let message = format!("core {} already has {REPLICAS_PER_CORE_MAX} replicas", self.describe(*full));
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message)
-                .with_hint("Add a node, or merge partitions with `distdb partition merge`."));
+                .with_hint("Add a node, or merge tablets with `distdb partition merge`."));
         }
         let after_last = self.tablets.keys().next_back().map_or(0, |last| last.0 + 1);
         let id = TabletId(after_last.max(self.next_tablet));

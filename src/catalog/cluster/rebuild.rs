@@ -105,7 +105,7 @@ pub fn lost_error(topology: &Topology, id: TabletId) -> Error {
     let lost = topology.places(id).filter(|place| is_lost_node(topology, place.seat.node));
     let lost: Vec<String> = lost.map(|place| topology.name_of(place.seat.node)).collect();
     let hint = "Rebuild it with `distdb partition rebuild`, or drop its tables. `distdb status` names them.";
-    refused(format!("partition {id} has lost too many replicas"), hint)
+    refused(format!("tablet {id} has lost too many replicas"), hint)
         .with_detail(format!("They were on {}.", lost.join(", ")))
 }
 
@@ -115,16 +115,16 @@ pub fn seat_for_empty(topology: &Topology, id: TabletId, is_up: impl Fn(NodeId) 
     let has_founder = |node| topology.places(id).any(|place| place.id() == (node, 0));
     let seats = topology.usable_seats().into_iter().filter(|seat| is_up(seat.node) && !has_founder(seat.node));
     let rank = |seat: &Seat| (topology.places(id).any(|it| it.seat == *seat), topology.places_at(*seat).count());
-    seats.min_by_key(rank).ok_or_else(|| {
-        refused(format!("no node can take partition {id}"), "Start the node that replaces the lost one.")
-    })
+    seats
+        .min_by_key(rank)
+        .ok_or_else(|| refused(format!("no node can take tablet {id}"), "Start the node that replaces the lost one."))
 }
 
 /// Leaves a tablet with its survivors. The planner then adds the replicas that it lacks.
 pub(super) fn apply(topology: &mut Topology, rebuild: &Rebuild) -> Result<()> {
     let Rebuild { tablet: id, surveyed, source, incomplete_before } = rebuild;
     let Some(tablet) = topology.tablets.get_mut(id).filter(|tablet| tablet.places().eq(surveyed)) else {
-        let message = format!("the replicas of partition {id} have changed since its rebuild was planned");
+        let message = format!("the replicas of tablet {id} have changed since its rebuild was planned");
         return Err(refused(message, "Run the command again."));
     };
     tablet.incomplete_before = tablet.incomplete_before.max(*incomplete_before);

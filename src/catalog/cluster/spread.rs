@@ -91,7 +91,7 @@ impl SpreadChange {
     pub(super) fn describe(&self, topology: &Topology) -> String {
         match self {
             SpreadChange::AddTablet { .. } => "a tablet is added for a new core".into(),
-            SpreadChange::RetireTablet(id) => format!("partition {id} is emptied, since there are fewer cores"),
+            SpreadChange::RetireTablet(id) => format!("tablet {id} is emptied, since there are fewer cores"),
             SpreadChange::Finish { .. } => "the tables are spread over the cores".into(),
             SpreadChange::Repeat => "the tables are spread again, since a node is back".into(),
             SpreadChange::ShortOfSpace(nodes) if nodes.is_empty() => "no node is short of disk space".into(),
@@ -101,7 +101,7 @@ impl SpreadChange {
             }
             SpreadChange::Swap { tablets: [heavy, light], seats, .. } => {
                 let [from, to] = seats.map(|seat| topology.describe(seat));
-                format!("{from} gives partition {heavy} to {to} in exchange for partition {light}")
+                format!("{from} gives tablet {heavy} to {to} in exchange for tablet {light}")
             }
         }
     }

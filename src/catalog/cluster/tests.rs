@@ -251,7 +251,7 @@ fn the_system_tablet_has_five_replicas_where_there_are_five_nodes() {
     assert_eq!(["leave n1", "leave n2", "leave n3"].map(&mut replicas_after), [5, 4, 3]);
     assert!(script.run("leave n4").contains("2 nodes would be left for 3 replicas"));
     let leading = script.topology.describe_change(&Change::Lead { tablet: SYSTEM, node: NodeId(4) });
-    assert_eq!(leading, "partition 65536 is led by n4");
+    assert_eq!(leading, "tablet 65536 is led by n4");
 }
 
 #[test]

@@ -106,7 +106,7 @@ impl<'a> Guide<'a> {
         let url = shell_word(format!("distdb://{address}?certs={}", self.demo.certs().display()));
         (
             format!("Write records with the driver, through the router at UDP {address}"),
-            vec![format!("cargo run --release -p loadtest -- kv-put {url}")],
+            load_test(&format!("kv-put {url}")),
         )
     }
 
@@ -164,10 +164,22 @@ impl<'a> Guide<'a> {
             |number| format!(" postgresql://{user}@{}/distdb", SocketAddr::new(*host, demo.config(number).pg_port));
         suggestions.push((
             "Run a load test that verifies every row afterwards".into(),
-            vec![format!("cargo run --release -p loadtest -- bank{}", String::from_iter(self.running().map(url)))],
+            load_test(&format!("bank{}", String::from_iter(self.running().map(url)))),
         ));
         suggestions
     }
+}
+
+/// The command for the load tester beside this program or on the `PATH`. If there is none, a line says how to install it.
+fn load_test(arguments: &str) -> Vec<String> {
+    const NAME: &str = "loadtest";
+    const INSTALL: &str = "# Install it first, in the source directory: cargo install --locked --path tools/loadtest";
+    if let Some(path) = program().ok().map(|own| own.with_file_name(NAME)).filter(|path| path.is_file()) {
+        return vec![format!("{} {arguments}", shell_word(path.display()))];
+    }
+    let folders = std::env::var_os("PATH").unwrap_or_default();
+    let is_missing = !std::env::split_paths(&folders).any(|folder| folder.join(NAME).is_file());
+    is_missing.then(|| INSTALL.to_owned()).into_iter().chain([format!("{NAME} {arguments}")]).collect()
 }
 
 /// Quotes a text, unless a shell reads it as one word already.

@@ -81,6 +81,19 @@ pub fn wants_keyspace(execution: &Execution<'_>, table: &Table, index: &Index, b
     }
 }
 
+/// Sends a notice if `wanted` is global, but `table` can only have it as the local index `made`.
+pub fn note_if_made_local(execution: &mut Execution<'_>, table: &Table, wanted: &Index, made: &Index) {
+    let obstacle = index_keyspace::obstacle(&execution.connection.catalog(), table);
+    // A temporary table has one partition, so its placement makes no difference.
+    let is_changed = wanted.is_global() && !made.is_global() && !table.id.is_temporary();
+    let Some(kind) = obstacle.filter(|_| is_changed) else { return };
+    let message = format!("index \"{}\" is local on {kind} table \"{}\"", made.name, table.name);
+    let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, message)
+        .with_detail("Results are the same, but a lookup without the partition key asks every tablet of the table.")
+        .with_hint("For a global index, use replication = 'raft' and hash, range or auto partitioning.");
+    execution.connection.notice(notice);
+}
+
 /// Bounds for an online build, which must not scan the table while it makes writers wait. It begins by rolling this transaction
 /// back, and with it the keyspace that was cut here.
 async fn sample_bounds(execution: &mut Execution<'_>, table: &Arc<Table>, index: &Index) -> Result<Vec<Vec<u8>>> {

@@ -6,6 +6,7 @@ use super::{
     constraint::push_check,
     edit::{current_table, free_index_name, next_oid, replace_table, require_free_constraint},
     index::add_index,
+    index_placement::note_if_made_local,
 };
 use crate::{
     base::ids::{ColumnId, TableId},
@@ -175,5 +176,6 @@ async fn copy_index(execution: &mut Execution<'_>, id: TableId, index: &Index, c
     if copy.unique && table.is_multi() {
         return Err(crate::sql::bind::new_values::no_unique());
     }
+    note_if_made_local(execution, &table, index, &copy);
     add_index(execution, id, copy, Rows::None).await
 }

@@ -3,6 +3,7 @@
 use super::{
     concurrent,
     fill::{RowMaker, all_rows},
+    index_placement::note_if_made_local,
     keyspace, quorums, sample,
 };
 use crate::{
@@ -94,6 +95,9 @@ pub async fn start(
         changed.storage = hidden.storage;
         let maker = RowMaker::new(execution, table, &changed, Vec::new()).await?;
         boxed(sample::cut(execution, (&all_rows(table), &changed), &maker)).await?;
+    }
+    for (wanted, made) in table.indexes.iter().zip(&changed.indexes) {
+        note_if_made_local(execution, &changed, wanted, made);
     }
     Ok(())
 }

@@ -197,7 +197,7 @@ impl Migration<'_> {
                     boxed(self.survey()).await?;
                     has_met_large = true;
                     let cause =
-                        format!("a bulk load or another large transaction writes to partition {}", self.source.tablet);
+                        format!("a bulk load or another large transaction writes to tablet {}", self.source.tablet);
                     super::note_obstacle_of_moves(self.core, &cause);
                 }
                 env.sleep(if has_met_large { SMALL_WRITERS_WAIT } else { WRITERS_POLL }).await;

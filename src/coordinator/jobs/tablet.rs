@@ -104,5 +104,5 @@ impl TabletClient<'_> {
 }
 
 pub(super) fn changed() -> Error {
-    Error::new(SqlState::SERIALIZATION_FAILURE, "another job has changed the partition").with_hint("It is tried again.")
+    Error::new(SqlState::SERIALIZATION_FAILURE, "another job has changed the tablet").with_hint("It is tried again.")
 }

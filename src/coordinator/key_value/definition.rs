@@ -67,6 +67,27 @@ pub struct NamespaceInfo {
     leader_zone: Option<String>,
     index_fields: Vec<String>,
     global_index_fields: Vec<String>,
+    /// Where a change has not done what it was asked to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notices: Vec<String>,
+}
+
+impl NamespaceInfo {
+    /// Adds a notice for each field that was to get a global index and has a local one. It is logged too, for `NodeCluster`.
+    fn with_notices(mut self, asked: &NamespaceOptions) -> NamespaceInfo {
+        for field in
+            asked.global_index_fields.iter().flatten().filter(|_| self.replication == ReplicationMode::Multi.name())
+        {
+            let notice = format!(
+                "the index on {field:?} is local in multi-leader namespace {:?}, so a lookup asks every tablet; \
+                 for a global index, use the replication raft",
+                self.name
+            );
+            tracing::warn!("{notice}");
+            self.notices.push(notice);
+        }
+        self
+    }
 }
 
 /// The namespaces, as one core reaches them. The futures that change one must be run to their end.
@@ -103,6 +124,7 @@ impl<'a> Namespaces<'a> {
         options.check()?;
         let (kind, value_type) = options.column_types()?;
         let is_multi = options.option("replication").is_some_and(|mode| mode.eq_ignore_ascii_case("multi"));
+        let asked = options;
         let options = &if is_multi { options.with_local_indexes(Vec::new()) } else { options.clone() };
         let list = options.option_list(kind);
         let is_range = options.option("partitioning").is_some_and(|value| value.eq_ignore_ascii_case("range"));
@@ -125,7 +147,7 @@ impl<'a> Namespaces<'a> {
             return Err(error.with_hint("Choose another name, or delete that namespace first."));
         }
         self.define(&catalog, name, statements).await?;
-        self.describe(&self.0.shard().catalog(), name)
+        Ok(self.describe(&self.0.shard().catalog(), name)?.with_notices(asked))
     }
 
     /// Changes the quorums, and replaces the lists of indexed fields that are given. New indexes are filled before it returns.
@@ -138,6 +160,7 @@ impl<'a> Namespaces<'a> {
             return Err(error.with_hint("Create another namespace, and copy the records."));
         }
         let indexed = || namespace.field_indexes().map(|(_, field)| field.to_owned()).collect();
+        let asked = options;
         let options = &if namespace.table.is_multi() { options.with_local_indexes(indexed()) } else { options.clone() };
         let schema = catalog.schema(namespace.table.schema).map(|schema| identifier(&schema.name)).unwrap_or_default();
         let (mut drops, mut missing) = (Vec::new(), Vec::new());
@@ -157,7 +180,7 @@ impl<'a> Namespaces<'a> {
             alter.into_iter().chain(drops.clone()).chain(creates).collect()
         };
         self.define(&catalog, name, statements).await?;
-        self.describe(&self.0.shard().catalog(), name)
+        Ok(self.describe(&self.0.shard().catalog(), name)?.with_notices(asked))
     }
 
     /// Drops one with its records.
@@ -224,6 +247,7 @@ impl<'a> Namespaces<'a> {
             engine: if namespace.table.engine == Engine::Memory { "memory" } else { "lsm" },
             index_fields: fields(false),
             global_index_fields: fields(true),
+            notices: Vec::new(),
             conflict: multi.map(|options| options.conflict.name()),
             write_quorum: multi.map(|options| options.write_quorum.to_string()),
             read_quorum: multi.map(|options| options.read_quorum.to_string()),

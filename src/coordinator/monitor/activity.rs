@@ -68,6 +68,7 @@ impl Monitor {
                 "pid": it.process_id, "node": topology.name_of(seat.node), "user": it.user, "database": database(it.database),
                 "application": it.application, "client": it.remote, "state": it.state(), "state_ms": age_ms(it.state_changed),
                 "transaction_ms": age_ms(it.transaction_started), "query": it.text,
+                "role": catalog.roles().get(RoleId(it.role)).map(|role| &role.name),
                 "blocked_by": blockers.get(&it.process_id).map_or(&[][..], Vec::as_slice),
             })
         });

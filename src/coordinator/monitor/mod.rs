@@ -78,7 +78,7 @@ impl NodeInfo {
                 zone: member.zone.map(String::from),
                 cores: member.cores,
                 replicas: places.filter(|place| place.seat.node == NodeId(link.node)).count(),
-                ping_ms: link.ping_ms.map(rounded),
+                ping_ms: link.ping_ms.filter(|_| link.is_reached).map(rounded),
                 phi: link.phi.map(rounded),
                 features: build.features.names().len(),
                 version: Some(build.version).filter(|version| !version.is_empty()),

@@ -85,8 +85,7 @@ pub(super) async fn check(core: &Core) -> StopCheck {
             Obstacle::NoLeader => "no leader answers".into(),
             Obstacle::TooFewReplicas => "there are too few replicas".into(),
         };
-        let partitions =
-            if tablets.len() == 1 { "1 partition".into() } else { format!("{} partitions", tablets.len()) };
+        let partitions = if tablets.len() == 1 { "1 tablet".into() } else { format!("{} tablets", tablets.len()) };
         format!("{cause}: {partitions} would be unavailable without {node}")
     };
     let reasons: Vec<String> = obstacles.iter().map(reason).collect();

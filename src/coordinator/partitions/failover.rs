@@ -109,7 +109,7 @@ impl Partitions {
 fn leadership(topology: &Topology, tablet: TabletId) -> Result<&Leadership> {
     let found = topology.tablets.get(&tablet).filter(|tablet| tablet.wanted.len() > 1);
     found.and_then(|tablet| tablet.leadership.as_ref()).ok_or_else(|| {
-        Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("partition {tablet} has no follower")).with_hint(
+        Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("tablet {tablet} has no follower")).with_hint(
             "A failover needs a replication factor above 1 and a second node. SHOW JOBS lists pending copies.",
         )
     })
@@ -125,7 +125,7 @@ fn vacate(topology: &Topology, tablet: TabletId, node: Option<NodeId>) -> Result
     }
     let mut wanted = topology.tablets.get(&tablet).into_iter().flat_map(|tablet| &tablet.wanted);
     let place = wanted.find(|place| place.seat.node == node).ok_or_else(|| {
-        let message = format!("node \"{}\" has no replica of partition {tablet}", topology.name_of(node));
+        let message = format!("node \"{}\" has no replica of tablet {tablet}", topology.name_of(node));
         Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
             .with_hint("The column replicas of system.partitions shows the nodes that have one.")
     })?;
@@ -139,13 +139,13 @@ fn check_leader_zone(topology: &Topology, tablet: TabletId, state: &Leadership, 
     if to.is_some_and(is_in_zone) || !state.current_leader().is_some_and(|(leader, _)| is_in_zone(leader)) {
         return Ok(());
     }
-    let message = format!("partition {tablet} keeps its leader in zone \"{zone}\"");
+    let message = format!("tablet {tablet} keeps its leader in zone \"{zone}\"");
     Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .with_hint("Name a node of that zone, or change the table: ALTER TABLE … SET or RESET (leader_zone)."))
 }
 
 fn not_taken_over(tablet: TabletId) -> Error {
-    Error::new(SqlState::CANNOT_CONNECT_NOW, format!("no follower has taken over partition {tablet}"))
+    Error::new(SqlState::CANNOT_CONNECT_NOW, format!("no follower has taken over tablet {tablet}"))
         .with_detail("None that is in sync has answered, or it lacks writes that sync_followers protects.")
         .with_hint("system.replicas shows the followers. One that was named takes over when it has caught up.")
         .with_effect(Effect::Unknown)

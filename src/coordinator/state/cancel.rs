@@ -231,7 +231,7 @@ fn stopped(reason: Reason) -> Error {
 /// The error of a transaction that cannot rely on its advisory locks any more.
 pub(super) fn locks_lost() -> Error {
     Error::new(SqlState::SERIALIZATION_FAILURE, "the session's advisory locks were lost")
-        .with_detail("The leader of the system partition has failed, or could not reach this node.")
+        .with_detail("The leader of the system tablet has failed, or could not reach this node.")
         .with_hint("Take the locks again, and run the transaction again.")
 }
 

@@ -54,7 +54,7 @@ impl Gaps {
         }
         let message = if router.is_reachable(seat) {
             self.replicas.insert((tablet, seat.node));
-            format!("its replica of partition {tablet} was not compared: {}", error.message())
+            format!("its replica of tablet {tablet} was not compared: {}", error.message())
         } else {
             self.nodes.insert(seat.node);
             "it does not answer, so its replicas were not compared".to_owned()

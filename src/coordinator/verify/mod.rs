@@ -120,7 +120,7 @@ pub(super) async fn step(core: &Rc<Core>, scope: &VerifyScope, cursor: Option<&s
                 basis = Basis::take(&core.shard, &cursor.gaps).await?;
             }
             Err(error) => {
-                let message = format!("partition {} was not checked completely: {}", unit.tablet, error.message());
+                let message = format!("tablet {} was not checked completely: {}", unit.tablet, error.message());
                 step.findings.push(Finding::note(FindingKind::Unchecked, unit.name(&basis.catalog), message));
                 cursor.advance(None);
                 basis = Basis::take(&core.shard, &cursor.gaps).await?;

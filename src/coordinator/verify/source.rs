@@ -77,7 +77,7 @@ impl Basis {
             return reply;
         }
         self.silent.set(Some(tablet));
-        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("the leader of partition {tablet} does not answer")))
+        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("the leader of tablet {tablet} does not answer")))
     }
 
     /// The call that reads a page at the snapshot.

@@ -283,7 +283,7 @@ async fn follow(shard: Shard) {
             && u64::from(now.counter()) >= crate::base::time::Timestamp::STEP
             && let Err(error) = shard.control().catch_up().await
         {
-            tracing::debug!(%error, "the system partition does not say what time it is");
+            tracing::debug!(%error, "the system tablet does not say what time it is");
         }
         last = shard.sequencer().now();
     }

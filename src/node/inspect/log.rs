@@ -57,7 +57,7 @@ fn describe(names: &Names, bytes: &[u8]) -> Result<[Value; 6]> {
             replicas::Record::Base(_) => ("raft base", none()),
             replicas::Record::Removed => ("raft end", none()),
         };
-        return Ok([kind.into(), none(), none(), entries, format!("partition {tablet}").into(), none()]);
+        return Ok([kind.into(), none(), none(), entries, format!("tablet {tablet}").into(), none()]);
     }
     let (kind, transaction, at, writes) = match Record::decode(bytes)? {
         Record::Commit { at, writes, .. } => ("commit", None, Some(at), Some(writes)),

@@ -1,8 +1,13 @@
 //! The event log. Events are the differences between two observations of the node and its cluster.
 
+use super::event_file::EventFile;
 use crate::{
     base::ids::NodeId,
-    cluster::{Topology, proto::Event},
+    cluster::{
+        Tablet, Topology,
+        failover::{Leadership, Vacancy},
+        proto::Event,
+    },
     observe::{EVENTS_MAX, HISTORY_MILLIS},
 };
 use serde_json::{Value, json};
@@ -13,7 +18,7 @@ use std::{
 
 const MESSAGE_BYTES_MAX: usize = 1024;
 /// The kinds of events that only the node itself sees.
-const LOCAL_KINDS: [&str; 3] = ["node_started", "problem_began", "problem_ended"];
+const LOCAL_KINDS: [&str; 4] = ["node_started", "node_stopped", "problem_began", "problem_ended"];
 
 #[derive(Clone, Default)]
 pub(super) struct Observation {
@@ -31,9 +36,22 @@ pub(super) struct Events {
     /// Oldest first.
     kept: VecDeque<Event>,
     now_ms: u64,
+    file: Option<EventFile>,
 }
 
 impl Events {
+    pub fn new(file: Option<EventFile>) -> Events {
+        Events { file, ..Events::default() }
+    }
+
+    /// Puts the events of earlier runs in front. The file may already have some of this run.
+    pub fn restore(&mut self, mut stored: Vec<Event>, now_ms: u64) {
+        let recent = std::mem::take(&mut self.kept);
+        // An event far in the future would keep all later ones from expiring.
+        stored.retain(|event| event.time_ms.abs_diff(now_ms) <= HISTORY_MILLIS && !recent.contains(event));
+        stored.into_iter().chain(recent).for_each(|event| self.keep(event));
+    }
+
     /// Sets the time of the next events, and drops those that are older than a day.
     pub fn advance(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
@@ -43,13 +61,21 @@ impl Events {
     }
 
     pub fn add(&mut self, kind: &str, severity: &str, mut message: String) {
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+        let event = Event { time_ms: self.now_ms, kind: kind.into(), severity: severity.into(), message };
+        if let Some(file) = &self.file {
+            file.append(event.clone());
+        }
+        self.keep(event);
+    }
+
+    fn keep(&mut self, event: Event) {
         if self.kept.len() >= EVENTS_MAX as usize {
             // A large rebalancing must not displace the failure that caused it.
             let older_job = self.kept.iter().take(self.kept.len() / 2).position(|event| event.kind.starts_with("job_"));
             self.kept.remove(older_job.unwrap_or(0));
         }
-        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
-        self.kept.push_back(Event { time_ms: self.now_ms, kind: kind.into(), severity: severity.into(), message });
+        self.kept.push_back(event);
     }
 
     /// Oldest first.
@@ -74,7 +100,7 @@ impl Events {
         match &new.outage {
             outage if *outage == old.outage => {}
             Some(outage) => self.add("outage_began", "critical", outage.clone()),
-            None => self.add("outage_ended", "info", "all partitions are available again".into()),
+            None => self.add("outage_ended", "info", "all tablets are available again".into()),
         }
         for (job, state) in new.jobs.iter().filter(|(job, _)| !old.jobs.contains_key(*job)) {
             self.add("job_started", "info", format!("started: {job} ({state})"));
@@ -97,19 +123,21 @@ impl Events {
         for (_, member) in old.members.iter().filter(|(node, _)| !new.members.contains_key(*node)) {
             self.add("node_removed", "info", format!("{} was removed from the cluster", member.name));
         }
-        let mut failovers: BTreeMap<(NodeId, NodeId), Vec<String>> = BTreeMap::new();
-        for &id in new.tablets.keys() {
-            let leaders = old.leadership(id).zip(new.leadership(id)).map(|(old, new)| (old.leader.0, new.leader.0));
-            if let Some(leaders) = leaders.filter(|(from, to)| from != to) {
-                failovers.entry(leaders).or_default().push(id.to_string());
+        let mut failovers: BTreeMap<(NodeId, NodeId, bool), Vec<String>> = BTreeMap::new();
+        for (&id, tablet) in &new.tablets {
+            let Some((before, after)) = old.leadership(id).zip(new.leadership(id)) else { continue };
+            if before.leader.0 != after.leader.0 {
+                let change = (before.leader.0, after.leader.0, is_handover(tablet, before, after));
+                failovers.entry(change).or_default().push(id.to_string());
             }
         }
-        for ((from, to), tablets) in failovers {
+        for ((from, to, is_handover), tablets) in failovers {
             let (from, to, plural) = (old.name_of(from), new.name_of(to), if tablets.len() == 1 { "" } else { "s" });
+            let (severity, how) = if is_handover { ("info", " in a planned handover") } else { ("warning", "") };
             self.add(
                 "failover",
-                "warning",
-                format!("{to} took over from {from}: partition{plural} {}", tablets.join(", ")),
+                severity,
+                format!("{to} took over from {from}{how}: tablet{plural} {}", tablets.join(", ")),
             );
         }
         let (before, after) = (json!(old.settings), json!(new.settings));
@@ -119,6 +147,19 @@ impl Events {
             let value = Some(&after[name.as_str()]).filter(|value| !value.is_null());
             let change = value.map_or("reset".into(), |value| format!("set to {value}"));
             self.add("setting_changed", "info", format!("{} was {change}", name.replace('_', "-")));
+        }
+    }
+}
+
+/// Whether a leader gave way and did not fail. A node may miss the topology that gives the reason, and then judges by the result:
+/// a failed leader is neither in sync nor the preferred replica.
+fn is_handover(tablet: &Tablet, before: &Leadership, after: &Leadership) -> bool {
+    match before.vacancy.filter(|_| before.epoch == after.epoch) {
+        Some(Vacancy::Failure) => false,
+        Some(Vacancy::Handover(successor)) => successor == after.leader,
+        Some(Vacancy::Requested(_)) | None => {
+            after.in_sync.contains(&before.leader)
+                || tablet.wanted.first().is_some_and(|it| it.seat.node == before.leader.0)
         }
     }
 }

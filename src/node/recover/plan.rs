@@ -135,7 +135,7 @@ impl Plan {
             } else {
                 format!("; unconfirmed log entries kept: {unconfirmed}")
             };
-            self.notes.add("source", format!("partition {tablet}{what} from {node}, with {until}{tail}"));
+            self.notes.add("source", format!("tablet {tablet}{what} from {node}, with {until}{tail}"));
         }
     }
 
@@ -148,7 +148,7 @@ impl Plan {
             };
             let lost = self.claims.unclaimed(keyspace);
             if !lost.is_empty() {
-                let share = format!("{} of its {} partitions ({})", lost.len(), keyspace.tablets().len(), list(&lost));
+                let share = format!("{} of its {} tablets ({})", lost.len(), keyspace.tablets().len(), list(&lost));
                 self.notes
                     .add("lost", format!("table {name} has no surviving replica of {share}; their rows are missing"));
             }
@@ -165,11 +165,11 @@ impl Plan {
             let partial = list(damaged.into_iter().filter(|it| !keyspace.owned_by(*it).is_empty()));
             if !partial.is_empty() {
                 let effect = "some rows may be missing or out of date, and deleted ones may be back";
-                self.notes.add("lost", format!("table {name} has damaged blocks in partition {partial}; {effect}"));
+                self.notes.add("lost", format!("table {name} has damaged blocks in tablet {partial}; {effect}"));
             }
         }
         if self.sources.iter().any(|source| source.tablet == CLUSTER_SYSTEM_TABLET && !source.gaps.is_empty()) {
-            let text = "the system partition has damaged blocks; check the sequences that no column owns";
+            let text = "the system tablet has damaged blocks; check the sequences that no column owns";
             self.notes.add("lost", text.to_owned());
         }
         let text = "writes and schema changes that had reached no surviving replica, in any table, even if they were acknowledged";

@@ -202,7 +202,7 @@ impl Search<'_> {
                 Err(error) => return Err(error),
             },
         };
-        self.notes.add_damage(&format!("the replica of partition {} on {node} {consequence}", found.tablet), damage)
+        self.notes.add_damage(&format!("the replica of tablet {} on {node} {consequence}", found.tablet), damage)
     }
 
     /// Makes a replica a source, unless it is empty or a better one is known.

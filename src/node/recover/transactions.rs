@@ -75,18 +75,18 @@ pub(super) fn describe(
     for (id, evidence) in all {
         let (kind, what) = match (evidence.decision, evidence.outcome()) {
             (None, Decision::Commit(_)) if evidence.is_in_doubt => {
-                ("undecided", "is committed, as all its partitions have prepared it".to_owned())
+                ("undecided", "is committed, as all its tablets have prepared it".to_owned())
             }
             (None, Decision::Abort) if evidence.is_in_doubt => {
                 let absent = list(evidence.absent());
-                ("undecided", format!("is rolled back, as its prepare is missing in partition {absent}"))
+                ("undecided", format!("is rolled back, as its prepare is missing in tablet {absent}"))
             }
             (Some(Decision::Commit(at)), _) => {
                 let behind = list(evidence.absent().filter(|it| logged_after.get(it).is_some_and(|after| *after < at)));
                 if behind.is_empty() {
                     continue;
                 }
-                ("partial", format!("was committed, but its writes are missing in partition {behind}"))
+                ("partial", format!("was committed, but its writes are missing in tablet {behind}"))
             }
             _ => continue,
         };

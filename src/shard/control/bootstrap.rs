@@ -107,7 +107,7 @@ pub(super) async fn first_catalog(router: &Router, network: &Network, epochs: &R
     let stored = async { wait_for_catalog(router, network, epochs).await.map(|catalog| (catalog, false)) };
     let (catalog, is_provisional) = future::or(stored, own_copy).await?;
     if is_provisional {
-        tracing::warn!("the system partition does not answer: until it does, only multi-leader tables are served");
+        tracing::warn!("the system tablet does not answer: until it does, only multi-leader tables are served");
         router.tablets().clock().shared().set_floor(Timestamp::MAX);
         let rejoining = rejoin(router.clone(), network.clone(), epochs.clone());
         router.env().spawn(TaskClass::Background, rejoining).detach();
@@ -125,9 +125,9 @@ async fn rejoin(router: Router, network: Network, epochs: Rc<Epochs>) {
         Ok(()) => {
             let sequencer = router.tablets().clock().shared();
             sequencer.set_floor(sequencer.last());
-            tracing::info!("the system partition answers: all tables are served");
+            tracing::info!("the system tablet answers: all tables are served");
         }
-        Err(error) => tracing::warn!(%error, "the node has not reached the system partition"),
+        Err(error) => tracing::warn!(%error, "the node has not reached the system tablet"),
     }
 }
 

@@ -40,7 +40,7 @@ pub async fn read(env: &Env, folder: &Path) -> Option<Catalog> {
     let bytes = env.read_file(&path).await.ok()??;
     let catalog = decode(&bytes);
     if catalog.is_none() {
-        tracing::warn!("{} is damaged, so the node waits for the system partition", path.display());
+        tracing::warn!("{} is damaged, so the node waits for the system tablet", path.display());
     }
     catalog.filter(has_multi_tables)
 }
@@ -119,7 +119,7 @@ pub(super) async fn run(router: Router, network: Network) {
                 Ok(now) => written = Some(now),
                 Err(error) => {
                     if !std::mem::replace(&mut is_failing, true) {
-                        tracing::warn!(%error, "after a restart, multi-leader tables may have to wait for the system partition");
+                        tracing::warn!(%error, "after a restart, multi-leader tables may have to wait for the system tablet");
                     }
                     env.sleep(RETRY).await;
                     continue;

@@ -113,7 +113,7 @@ impl Epochs {
             let Some(system) = topology.tablets.get(&topology.system_tablet()) else { continue };
             let reached = system.places().filter(|place| network.is_none_or(|it| !it.misses(place.seat.node)));
             if reached.count() <= system.wanted.len() / 2 && self.missed() >= MAJORITY_OVERDUE {
-                let message = "the partition that holds the catalog has no majority";
+                let message = "the tablet that holds the catalog has no majority";
                 return Error::new(SqlState::CANNOT_CONNECT_NOW, message)
                     .with_hint("Nothing was changed. Start the nodes that `distdb status` lists as unreachable. If they are lost for good, see `distdb recover --help`.")
                     .with_final();

@@ -270,7 +270,7 @@ async fn take(
         Step::Settle => {
             let telling = store.request(Change::Settle { tablet, voters: standing.voters });
             let told = store.router.env().timeout(TELL_MAX, telling).await;
-            told.unwrap_or_else(|| Err(Error::internal("the system partition does not answer"))).map(drop)
+            told.unwrap_or_else(|| Err(Error::internal("the system tablet does not answer"))).map(drop)
         }
         Step::HandOver(place) => replicas.hand_over(tablet, id_of(place.id())),
     }

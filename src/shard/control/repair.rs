@@ -151,7 +151,7 @@ impl Renewal<'_> {
             return Err(put_off("another replica does not answer, or is being moved"));
         }
         if router.env().now() < self.resume_at {
-            return Err(put_off("the other replicas or the system partition have not done their part"));
+            return Err(put_off("the other replicas or the system tablet have not done their part"));
         }
         if self.verified.is_none_or(|(seat, until)| seat != source || router.env().now() >= until) {
             verify(router, id, source).await?;
@@ -174,7 +174,7 @@ impl Renewal<'_> {
             if after.places(id).all(|place| place.incarnation <= newest) {
                 self.resume_at = router.env().now() + RENEW_RETRY;
             }
-            return Err(put_off("the system partition has not replaced the replica"));
+            return Err(put_off("the system tablet has not replaced the replica"));
         }
         tracing::info!(tablet = %id, "the damaged multi-leader replica is replaced by a new one");
         Ok(())

@@ -83,7 +83,7 @@ fn meets_every_quorum(topology: &Topology, tablet: &Tablet, survivors: &[(Place,
 
 fn no_answer(topology: &Topology, id: TabletId, place: Place) -> Error {
     let node = topology.name_of(place.seat.node);
-    let message = format!("the replica of partition {id} on {node} does not answer");
+    let message = format!("the replica of tablet {id} on {node} does not answer");
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .with_hint(format!("Start {node}. If its data is lost too, run `distdb node replace {node}` first."))
 }
@@ -94,7 +94,7 @@ pub async fn outcome(router: &Router, topology: &Topology, id: TabletId, of: Tra
     let report = survivors.first().map(|(_, report)| *report).unwrap_or_default();
     let outcome = match (report.committed_at, report.prepared_at) {
         _ if report.has_quorum => {
-            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("partition {id} may still elect a leader")));
+            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("tablet {id} may still elect a leader")));
         }
         _ if router.tablets().own().is_broken(Broken::IgnoresSurvivors) => Outcome::Unknown,
         (Some(at), _) => Outcome::Committed(Timestamp(at)),

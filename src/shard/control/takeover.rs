@@ -74,7 +74,7 @@ impl Takeover {
         };
         let by_replicas = || {
             self.tablets.raft().filter(|replicas| replicas.is_informed(tablet))?;
-            tracing::info!(%tablet, "leads by what its replicas know: the system partition does not answer");
+            tracing::info!(%tablet, "leads by what its replicas know: the system tablet does not answer");
             Some(Tables::Known)
         };
         let overdue = async {

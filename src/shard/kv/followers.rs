@@ -96,7 +96,7 @@ pub async fn check_epochs(kv: &Kv, keyspace: &Keyspace, session: &RefCell<Sessio
             }
         };
         if known() < wanted && router.env().timeout(EPOCH_WAIT, arriving).await.is_none() {
-            let message = format!("this node has missed a failover of partition {tablet} that the session has seen");
+            let message = format!("this node has missed a failover of tablet {tablet} that the session has seen");
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint("Use another node.").with_final());
         }
         session.borrow_mut().note_epoch(tablet, known());

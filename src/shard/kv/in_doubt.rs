@@ -36,7 +36,7 @@ pub(super) async fn resolve(router: &Router, transaction: TransactionId, partici
         // Recorded first, so that no such rollback goes unreported.
         let change = Change::NoteRollback { transaction, participants: participants.to_vec() };
         boxed(router.call(topology.system_tablet(), calls::ChangeTopology { change })).await?;
-        tracing::warn!(%transaction, ?participants, "rolling back a transaction whose commit may have been lost with a partition");
+        tracing::warn!(%transaction, ?participants, "rolling back a transaction whose commit may have been lost with a tablet");
     }
     let serving = Vec::from_iter(participants.iter().copied().filter(|tablet| !topology.is_lost(*tablet)));
     call_all(router, &serving, || calls::Decide { transaction, decision, flush: true }).await?;

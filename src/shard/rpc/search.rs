@@ -225,8 +225,8 @@ fn no_leader(network: &Network, tablet: TabletId, last: Option<Error>) -> Error 
         None => "A majority of its replicas must be up, and within reach. Try again then.",
     };
     let partition = match tablet {
-        CLUSTER_SYSTEM_TABLET => "the partition that holds the catalog, the nodes and the time".to_string(),
-        _ => format!("partition {tablet}"),
+        CLUSTER_SYSTEM_TABLET => "the tablet that holds the catalog, the nodes and the time".to_string(),
+        _ => format!("tablet {tablet}"),
     };
     let error = Error::new(SqlState::CANNOT_CONNECT_NOW, format!("this node reaches no leader of {partition}"));
     let error = error.with_hint(hint);

@@ -159,7 +159,7 @@ pub(super) fn too_long_ago() -> Failure {
 /// The partition is led by another replica since the transaction began (40001).
 pub(super) fn taken_over() -> Failure {
     Failure::Error(
-        Error::new(SqlState::SERIALIZATION_FAILURE, "a partition was taken over by another replica")
+        Error::new(SqlState::SERIALIZATION_FAILURE, "a tablet was taken over by another replica")
             .with_detail("Whatever the transaction had written there before is lost.")
             .with_hint("Run the transaction again."),
     )
@@ -171,7 +171,7 @@ pub fn interrupted(error: Error) -> Error {
     if !error.has_lost_leader() || error.effect() != Effect::NotDone {
         return error;
     }
-    Error::new(SqlState::SERIALIZATION_FAILURE, "a partition changed its leader while the statement wrote to it")
+    Error::new(SqlState::SERIALIZATION_FAILURE, "a tablet changed its leader while the statement wrote to it")
         .with_hint("Run the transaction again.")
         .with_stale_snapshot()
         .with_not_owner(NotOwner { leader: None, replicas: Vec::new() })

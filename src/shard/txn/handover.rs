@@ -296,6 +296,6 @@ fn import(exported: OpenTransaction, mut open: Open) -> Open {
 
 #[cold]
 fn handing_over() -> Error {
-    Error::new(SqlState::CANNOT_CONNECT_NOW, "the partition is being handed to another leader")
+    Error::new(SqlState::CANNOT_CONNECT_NOW, "the tablet is being handed to another leader")
         .with_hint("Run the transaction again.")
 }

@@ -194,12 +194,12 @@ impl Transactions {
 
 fn catalog_missed() -> Error {
     Error::new(SqlState::SERIALIZATION_FAILURE, "this node has missed a change of the catalog")
-        .with_hint("Run the transaction again. If this lasts, check that the system partition has a quorum.")
+        .with_hint("Run the transaction again. If this lasts, check that the system tablet has a quorum.")
         .with_stale_snapshot()
         .with_stale_catalog()
 }
 
 fn catalog_unknown() -> Error {
-    Error::new(SqlState::SERIALIZATION_FAILURE, "the partition's new leader cannot tell whether its catalog is current")
-        .with_hint("Run the transaction again. If this lasts, check that the system partition has a quorum.")
+    Error::new(SqlState::SERIALIZATION_FAILURE, "the tablet's new leader cannot tell whether its catalog is current")
+        .with_hint("Run the transaction again. If this lasts, check that the system tablet has a quorum.")
 }

@@ -109,6 +109,7 @@ pub const ALL: &[Relation] = &[
             ("background_seconds", FLOAT8),
             ("queued_tasks", INT8),
             ("stalls", INT8),
+            ("cpu", INT4),
         ],
     ),
     view(

@@ -3,6 +3,7 @@
 //! Appending never blocks a core. Lines wait in a bounded queue for a thread that exists only while there is something to write.
 //! The file is opened for each batch, so another program may move it away.
 
+use super::queue::{self, Receiver};
 use std::{
     fs::{self, OpenOptions},
     io::{self, Write},
@@ -62,6 +63,21 @@ impl LineLog {
         true
     }
 
+    /// Reads the files on a thread, oldest first, and delivers what `parse` makes of their text. It skips a file that it cannot read.
+    pub fn read<T: Send + 'static>(&self, parse: fn(&str) -> T) -> Receiver<T> {
+        let ((sender, receiver), shared) = (queue::bounded(1), self.0.clone());
+        let reading = move || {
+            let read = |number| super::private::read(&shared.numbered(number), shared.file_bytes_max).ok().flatten();
+            let files = Vec::from_iter((0..=shared.old_files).rev().filter_map(read));
+            // The receiver may have stopped waiting.
+            let _ = sender.try_send(parse(&String::from_utf8_lossy(&files.join(&b'\n'))));
+        };
+        if let Err(error) = thread::Builder::new().name("line-log".into()).spawn(reading) {
+            tracing::warn!(%error, "cannot read {}", self.0.path.display());
+        }
+        receiver
+    }
+
     /// How many queued lines could not be written since the last call.
     pub fn take_lost(&self) -> u64 {
         std::mem::take(&mut self.0.queue().lost)
@@ -117,14 +133,15 @@ impl Shared {
         file.sync_data()
     }
 
+    fn numbered(&self, number: u32) -> PathBuf {
+        let mut name = self.path.clone().into_os_string();
+        name.push(if number == 0 { String::new() } else { format!(".{number}") });
+        name.into()
+    }
+
     fn rotate(&self) -> io::Result<()> {
-        let numbered = |number: u32| {
-            let mut name = self.path.clone().into_os_string();
-            name.push(if number == 0 { String::new() } else { format!(".{number}") });
-            name
-        };
         for number in (0..self.old_files).rev() {
-            match fs::rename(numbered(number), numbered(number + 1)) {
+            match fs::rename(self.numbered(number), self.numbered(number + 1)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }

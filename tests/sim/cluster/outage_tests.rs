@@ -59,7 +59,7 @@ fn all_but_changes_of_tables_goes_on_also_when_a_node_dies() {
         env.sleep(ELECTED).await;
         let (writer, reader) = (&mut session(&machines.all[1]), &mut session(&machines.all[2]));
         let refused = ask(writer, "CREATE TABLE other (k INT)").await.unwrap_err();
-        assert!(refused.message().contains("the partition that holds the catalog"), "{refused:?}");
+        assert!(refused.message().contains("the tablet that holds the catalog"), "{refused:?}");
         for from in 2..=24 {
             transfer(writer, from, 1).await.unwrap();
             let seen = ask(reader, "SELECT max(n) * 10000 + sum(n)::INT FROM accounts").await.unwrap();

@@ -53,7 +53,7 @@ fn rows_are_read_and_written_while_the_system_tablet_has_no_majority() {
         ask(&mut sessions[0], "CREATE TABLE counts (k INT PRIMARY KEY, n INT)").await.unwrap();
         lost.iter().for_each(|machine| machines.stop(machine, false));
         let refused = ask(&mut sessions[0], "CREATE TABLE other (k INT)").await.unwrap_err();
-        assert!(refused.message().contains("the partition that holds the catalog"), "{refused:?}");
+        assert!(refused.message().contains("the tablet that holds the catalog"), "{refused:?}");
 
         // One whose partition still has its majority, and its leader.
         let mut key = 0;

@@ -95,7 +95,7 @@ fn what_is_not_done_is_found_out() {
     assert_eq!(found(&topology), "");
     let tablet = *topology.tablets.keys().next_back().expect("there are some");
     let split = topology.changed(&Change::Split { tablet, to: Vec::new() }, 0).expect("it can be split");
-    assert!(found(&split.expect("it changes something")).starts_with(&format!("split partition {tablet}: ")));
+    assert!(found(&split.expect("it changes something")).starts_with(&format!("split tablet {tablet}: ")));
     machines.all[0].part.set(Part::Gone);
     assert_eq!(found(&topology), "n1 is Gone, and a member: true; n1 is Gone, and shall have replicas");
     machines.all[0].part.set(Part::Member);

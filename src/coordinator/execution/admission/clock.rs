@@ -222,7 +222,7 @@ async fn catch_up_again(execution: &mut Execution<'_>, statement: &Statement, va
         Reach::Anything => false,
     };
     if !execution.transaction().move_snapshot_to_now().await? {
-        return Err(stale_snapshot().with_detail("The transaction began while the system partition did not answer."));
+        return Err(stale_snapshot().with_detail("The transaction began while the system tablet did not answer."));
     }
     execution.connection.open_transaction().made = made;
     execution.connection.lags = lags;

@@ -94,12 +94,16 @@ pub async fn zone_rows(core: &Core) -> Vec<Row> {
 pub async fn core_rows(core: &Core) -> Vec<Row> {
     let topology = core.shard.control().topology();
     let replies = ask_all_cores(core, &topology, ANSWER_MAX, || calls::GetMetrics).await;
+    let nodes = replies.iter().filter_map(|(seat, reply)| Some((seat.node, reply.as_ref()?.0.node.as_ref()?)));
+    let cpus = BTreeMap::from_iter(nodes.map(|(id, node)| (id, node.cpus.clone())));
     let rows = replies.into_iter().filter_map(|(seat, reply)| {
         let metrics = reply?.0;
         let mut row = vec![Value::text(topology.name_of(seat.node)), Value::Int4(seat.core.0.into())];
         row.extend([uptime(&metrics), seconds(metrics.value("busy_us"))]);
         row.extend(TaskClass::ALL.map(|class| seconds(metrics.busy_micros(class.name()))));
         row.extend(["queued_tasks", "stalls"].map(|name| number(metrics.value(name))));
+        let cpu = cpus.get(&seat.node).and_then(|cpus| cpus.get(usize::from(seat.core.0)));
+        row.push(cpu.map_or(Value::Null, |cpu| Value::Int4(*cpu as i32)));
         Some(row)
     });
     rows.collect()

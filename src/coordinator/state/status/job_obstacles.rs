@@ -96,7 +96,7 @@ impl<'a> Obstacles<'a> {
             // A copy that does not fit is removed again, so the disk need not be full.
             let left = Progress::of(job, &self.catalog, self.report).bytes_left.unwrap_or(0);
             match self.report.free_bytes.get(&node).is_some_and(|free| *free < left) {
-                true => Some(format!("the disk of node {} has no room for partition {id}", topology.name_of(node))),
+                true => Some(format!("the disk of node {} has no room for tablet {id}", topology.name_of(node))),
                 false => self.reported(job),
             }
         })
@@ -110,7 +110,7 @@ impl<'a> Obstacles<'a> {
         let needed = tablet.places().find(|place| !can_write(place) && (needs_any || incoming == Some(**place)));
         let Some(needed) = needed else { return self.wrong_clock(id) };
         let fault = if answers(needed) { "whose disk is full" } else { "which does not answer" };
-        Some(format!("partition {id} needs node {}, {fault}", topology.name_of(needed.seat.node)))
+        Some(format!("tablet {id} needs node {}, {fault}", topology.name_of(needed.seat.node)))
     }
 
     /// No partition moves while a change of replication copies one of the keyspace's tables.

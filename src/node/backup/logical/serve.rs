@@ -144,7 +144,7 @@ impl Exports {
             }
             session.export.take().ok_or_else(|| {
                 Error::new(SqlState::LOCK_NOT_AVAILABLE, "the page is still being read")
-                    .with_hint("`distdb status` shows whether all partitions have a leader.")
+                    .with_hint("`distdb status` shows whether all tablets have a leader.")
             })?
         };
         let read = export.next_page().await;

@@ -38,7 +38,7 @@ use crate::{base::sqlstate::SqlState, error::Error, rpc::is_elsewhere};
 /// The error of a query that has lost rows in transit. Only the whole statement can be run again.
 fn interrupted() -> Error {
     Error::new(SqlState::SERIALIZATION_FAILURE, "a part of the query was lost while it exchanged rows")
-        .with_hint("A node has failed or a partition has changed its leader. Run the transaction again.")
+        .with_hint("A node has failed or a tablet has changed its leader. Run the transaction again.")
 }
 
 /// Turns the loss of a node or of a leader into [`interrupted`], so that no single fragment is run again for it.

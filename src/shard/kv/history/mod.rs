@@ -80,7 +80,7 @@ pub fn check_kept(topology: &Topology, time: PastTime, table: &Table, keyspace: 
             return lost(&format!("removed with tablet {tablet}"));
         }
         if topology.tablets.get(&tablet).is_some_and(|it| it.incomplete_before >= Some(time.snapshot)) {
-            return lost("lost with the replicas of a partition");
+            return lost("lost with the replicas of a tablet");
         }
     }
     Ok(())
@@ -143,7 +143,7 @@ async fn find(kv: &Kv, micros: i64) -> Result<(Sample, Option<Imprecision>)> {
     if !sample.is_near(micros) {
         let (time, earlier) = (show(micros), show(sample.wall_micros));
         return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, format!("no history was recorded at {time}"))
-            .with_detail("The system partition was unavailable, or the clock has skipped that time.")
+            .with_detail("The system tablet was unavailable, or the clock has skipped that time.")
             .with_hint(format!("The nearest earlier time available is {earlier}.")));
     }
     Ok((sample, imprecision))

@@ -196,7 +196,7 @@ pub(super) async fn await_open(replica: &Replica, storage: StorageId) -> Result<
     while replica.transactions().with_catalog(is_closed) {
         if replica.env().now() >= until {
             return Err(unavailable("the partition is being moved to another tablet")
-                .with_hint("Try again. If this lasts, check that the system partition has a majority."));
+                .with_hint("Try again. If this lasts, check that the system tablet has a majority."));
         }
         replica.env().sleep(CLOSED_POLL).await;
     }

@@ -151,7 +151,7 @@ impl Rebuild {
         let status = replica.group.borrow().status();
         let leader = status.leader.filter(|leader| *leader != replica.id);
         let core = leader.and_then(|leader| replicas.0.link.borrow().as_ref()?.core_of(leader, replica.tablet));
-        let (leader, core) = leader.zip(core).ok_or_else(|| put_off("no sound replica leads the partition"))?;
+        let (leader, core) = leader.zip(core).ok_or_else(|| put_off("no sound replica leads the tablet"))?;
         let bytes_max = RETAINED_LOGS * replicas.0.options.raft.log_bytes_max;
         let retained = Retained { from: replica.applied(), entries: VecDeque::new(), bytes: 0, bytes_max };
         replica.integrity.transfers.retained.replace(Some(retained));
@@ -203,7 +203,7 @@ impl Rebuild {
         let replica = &self.replica;
         // Another leader of a leader-follower tablet may have other entries at these indexes.
         if !self.replicas.0.keeps(replica) || replica.group.borrow().status().term.0 != self.request.term {
-            return Err(put_off("the partition has another leader"));
+            return Err(put_off("the tablet has another leader"));
         }
         let mut retained = replica.integrity.transfers.retained.borrow_mut();
         let retained = retained.as_mut().filter(|retained| retained.from <= index);

@@ -524,7 +524,7 @@ impl Replica {
     pub fn join_round(&self) -> Result<Reading> {
         let mut reads = self.reads.borrow_mut();
         if reads.under_way.len() >= limits::READ_ROUNDS_MAX {
-            let message = "too many reads wait for the replicas of a partition";
+            let message = "too many reads wait for the replicas of a tablet";
             return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, message));
         }
         Ok(Reading(reads.gathering.get_or_insert_default().clone()))

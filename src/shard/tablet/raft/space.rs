@@ -116,7 +116,7 @@ impl Replicas {
             return Ok(());
         };
         Err(match self.successor(replica) {
-            Some(_) => Error::new(SqlState::CANNOT_CONNECT_NOW, format!("the partition's leader is changing: {error}")),
+            Some(_) => Error::new(SqlState::CANNOT_CONNECT_NOW, format!("the tablet's leader is changing: {error}")),
             None => error,
         })
     }

@@ -61,6 +61,7 @@ pub fn exclusion_index(table: &Arc<Table>, tree: &Exclusion, context: &BindConte
             Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint("Use btree, or CREATE EXTENSION btree_gist.")
         );
     }
+    create.index.hash &= !table.is_multi();
     create.index = Index { constraint: true, exclusion: Some(tree.method), deferral: tree.deferral, ..create.index };
     Ok(create)
 }
@@ -76,8 +77,7 @@ fn index_of_table(binder: &Binder<'_>, table: Arc<Table>, tree: &CreateIndexTree
     let (method, is_hash) = index_method(binder.source, tree, span)?;
     let mut index = Index {
         unique: tree.unique,
-        // Each replica of a multi-leader table derives its indexes from its own rows, so they are all local.
-        hash: is_hash && !table.is_multi(),
+        hash: is_hash,
         method,
         nulls_not_distinct: tree.nulls_not_distinct && tree.unique,
         parameters: index_parameters(binder.source, &tree.parameters, method, span)?,

@@ -4,6 +4,8 @@ export interface SqlSession {
   pid: number;
   node: string;
   user: string;
+  /** Differs from `user` if the node has no authentication and no role of that name. */
+  role: string | null;
   database: string | null;
   application: string;
   state: string;

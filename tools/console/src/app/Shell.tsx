@@ -81,7 +81,7 @@ function OutageBanner() {
   return (
     <div class="outage-banner" role="alert" aria-label="Outage">
       <strong>
-        Unavailable: {count(lost)} of {plural(partitions, "partition")}.
+        Unavailable: {count(lost)} of {plural(partitions, "tablet")}.
       </strong>
       {tables.length > 0 && ` Tables: ${tables.join(", ")}.`}
       {!hasCatalog && " The schema cannot be changed."}

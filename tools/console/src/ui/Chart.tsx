@@ -50,7 +50,8 @@ function plotOptions(element: HTMLElement, labels: string[], format: Props["form
   return {
     width: element.clientWidth,
     height: HEIGHT,
-    padding: [10, 20, 0, 0],
+    // A time label is centred on its tick, which may lie at the right edge.
+    padding: [10, 30, 0, 0],
     cursor: { y: false, drag: { x: false, y: false } },
     scales: {
       x: { range: (plot) => timeRange(plot.data[0]) },

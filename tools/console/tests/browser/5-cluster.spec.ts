@@ -24,6 +24,30 @@ test("cores show their busy time, and the charts have the time before the page w
     expect(await card(page, title).textContent()).toMatch(/node3\d/);
 });
 
+test("the overview's tiles fill their rows, and time labels fit into the charts", async ({ page }) => {
+  await page.goto("/");
+  await expect(page.locator(".stat")).toHaveCount(6);
+  await expect(page.locator(".u-over").first()).toBeVisible();
+  const tilesByRow = () =>
+    page.locator(".stat").evaluateAll((tiles) => {
+      const tops = tiles.map((tile) => tile.getBoundingClientRect().top);
+      return [...new Set(tops)].map((top) => tops.filter((other) => other === top).length);
+    });
+  const spareRoom = (chart: Element) => {
+    const context = document.createElement("canvas").getContext("2d");
+    const plot = chart.querySelector(".u-over");
+    if (!context || !plot) return -1;
+    context.font = `11px ${getComputedStyle(chart).fontFamily}`;
+    const margin = chart.getBoundingClientRect().right - plot.getBoundingClientRect().right;
+    return margin - context.measureText("04:44:40").width / 2;
+  };
+  for (const width of [1024, 1280, 1366, 1920]) {
+    await page.setViewportSize({ width, height: 768 });
+    await expect.poll(tilesByRow).toEqual(width < 1280 ? [3, 3] : [6]);
+    await expect.poll(() => page.locator(".chart").first().evaluate(spareRoom)).toBeGreaterThan(0);
+  }
+});
+
 test("paused replication is not shown as healthy", async ({ page, cluster }) => {
   await page.goto("/");
   await cluster.call("POST", "/nodes/node3/replication", { paused: true });

@@ -19,7 +19,7 @@ test("a killed node shows on the dashboard and the map, and SQL goes on", async 
   await expect(rowsOf(page, "Nodes")).toContainText(["node1up", "node2up", "node3unreachable"]);
   await expect(rowsOf(page, "Cores").last()).toContainText("node3/0unreachable");
   await expect(page.getByText("node3 is unreachable")).toBeVisible();
-  await expect(page.locator(".notice.warn")).toContainText(/partitions under-replicated\. Tables: /);
+  await expect(page.locator(".notice.warn")).toContainText(/tablets under-replicated\. Tables: /);
   await expect(page.locator(".serving-node")).toContainText("Degraded");
   await expect(page.getByRole("alert", { name: "Outage" })).toHaveCount(0);
 
@@ -43,7 +43,7 @@ test("an outage is red, names its tables, has no leaders on the map and is logge
   await cluster.kill(2);
   await page.goto("/");
   const banner = page.getByRole("alert", { name: "Outage" });
-  await expect(banner).toContainText(/Unavailable: [1-9]\d* of \d+ partitions\. Tables: .*places/);
+  await expect(banner).toContainText(/Unavailable: [1-9]\d* of \d+ tablets\. Tables: .*places/);
   await expect(banner).not.toContainText("visits");
   await expect(page.locator(".serving-node:has(.dot.bad)")).toContainText("Unavailable");
   await expect(page.locator(".notice.bad")).toContainText(["node2"]);

@@ -6,6 +6,7 @@ import os
 import shutil
 import tempfile
 import threading
+import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -178,7 +179,8 @@ class NodeCluster(PartitionControl):
         for it in existing:
             endpoint.call("DELETE", f"/namespaces/{it['name']}")
         for it in wanted:
-            endpoint.call("POST", "/namespaces", it)
+            for notice in endpoint.call("POST", "/namespaces", it).get("notices", []):
+                warnings.warn(notice, stacklevel=1)
         directory.namespaces = wanted
         directory.save()
 

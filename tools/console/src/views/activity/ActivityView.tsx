@@ -73,7 +73,7 @@ function sessionColumns(reload: () => void): TableColumn<SqlSession>[] {
   return [
     { title: "Process", cell: (row) => row.pid, kind: "number" },
     { title: "Node", cell: (row) => row.node },
-    { title: "User", cell: (row) => row.user },
+    { title: "User", cell: ({ user, role }) => (role && role !== user ? `${role} (connected as ${user})` : user) },
     { title: "Database", cell: (row) => row.database },
     { title: "Application", cell: (row) => row.application },
     { title: "State", cell: (row) => <State row={row} /> },

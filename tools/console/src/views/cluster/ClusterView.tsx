@@ -78,7 +78,7 @@ function Troubles({ health }: { health: Health }) {
       ))}
       {weakened > 0 && (
         <p>
-          <strong>{plural(weakened, "partition")} under-replicated.</strong>{" "}
+          <strong>{plural(weakened, "tablet")} under-replicated.</strong>{" "}
           {tables.length > 0 && `Tables: ${tables.join(", ")}.`}
         </p>
       )}
@@ -121,7 +121,7 @@ function Summary({ state, metrics }: { state: Monitor; metrics: Metrics }) {
       />
       {availability && (
         <Stat
-          label="Unavailable partitions"
+          label="Unavailable tablets"
           value={
             <span class={availability.unavailable_partitions > 0 ? "text-bad" : ""}>
               {count(availability.unavailable_partitions)} of {count(availability.partitions)}

@@ -81,7 +81,7 @@ export const SECTIONS: Record<string, ChartDefinition[]> = {
   Replication: [
     byNode("Replication lag", "replication_lag", "operations, of the replica furthest behind"),
     {
-      title: "Unhealthy partitions",
+      title: "Unhealthy tablets",
       format: compact,
       lines: together(greatest, {
         Unavailable: figure("unavailable_partitions"),

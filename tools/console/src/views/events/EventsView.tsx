@@ -25,7 +25,7 @@ export function EventsView() {
   const denied = restrictedUser(useStore(session));
   return (
     <div class="page filling">
-      <PageHeader title="Events" note="The last day, newest first. A node forgets its events when it restarts." />
+      <PageHeader title="Events" note="The last day, newest first." />
       {denied === undefined ? <EventLog /> : <Empty title="Only administrators can see the events" />}
     </div>
   );
