@@ -184,9 +184,15 @@ fn backups_history_and_silent_members_hold_back_all_databases() {
             settle(scenario).await;
             assert_eq!(sql(scenario, COUNT).await, "Int8(0)\nSELECT 1");
 
-            let before = kept(scenario).await;
+            sql(scenario, FILL).await;
             set_retention(scenario, 3600).await;
-            assert!(churn(scenario).await > before);
+            let then = show(machines.all[0].door(0).unwrap().env.wall_micros());
+            env.sleep(3 * SECOND).await;
+            sql(scenario, "DELETE FROM job").await;
+            // The table has two tablets now, so its replicas learn the outcome later.
+            env.sleep(3 * SECOND).await;
+            sql(scenario, "VACUUM").await;
+            assert_eq!(sql(scenario, &format!("{COUNT} AS OF SYSTEM TIME '{then}'")).await, ALL);
             assert_eq!(ask(report, COUNT).await.unwrap(), ALL);
         },
     );
