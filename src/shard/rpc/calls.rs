@@ -176,7 +176,7 @@ family! {
         must_be_latest: bool,
         /// The statement reads nothing else, so the latest entries may be those of a later snapshot.
         is_alone: bool,
-        /// A bit for each column of the primary index's rows that the caller reads, or 0. The reply may lack the others.
+        /// A bit for each column of the rows that the caller reads, or 0. The reply may lack the others.
         columns: u64,
     } -> Option<Vec<u8>>, idempotent;
 }

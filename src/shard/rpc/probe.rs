@@ -76,6 +76,17 @@ pub(crate) fn push_columns((key, row): Entry<'_>, columns: u64, reply: &mut Vec<
     Some(())
 }
 
+/// With the bit of the last column in [`Probe::columns`], a reply leaves out only long values.
+pub(crate) const KEEPS_SHORT_VALUES: u64 = 1 << 63;
+
+/// Within a node it costs less to copy a short value than to leave it out.
+#[inline]
+pub fn keep_short_values(call: &mut Probe) {
+    if call.columns != 0 {
+        call.columns |= KEEPS_SHORT_VALUES;
+    }
+}
+
 /// The [`Probe::columns`] of a reader of these positions.
 pub fn column_bits(positions: &[usize]) -> u64 {
     let bits = positions.iter().try_fold(0_u64, |bits, at| Some(bits | 1_u64.checked_shl(*at as u32)?));
@@ -164,8 +175,7 @@ pub fn seat_of(router: &Router, tablet: TabletId) -> Option<Seat> {
 pub fn send(router: &Router, seat: Seat, mut call: Probe) -> Boxed<'_, Result<Option<Vec<u8>>>> {
     call.followers = follower_terms(router, &call.parts);
     if seat.node == router.node() {
-        // Within a node it costs less to copy a column than to leave it out.
-        call.columns = 0;
+        keep_short_values(&mut call);
     }
     match call.parts.first().map(|(tablet, _)| *tablet) {
         None => Box::pin(std::future::ready(Ok(None))),

@@ -160,7 +160,7 @@ impl Tablet {
                 None => Started::Waiting(request),
             },
             TabletRequest::GetVersion(ref call) if self.may_read_at_once(&call.view, &call.key) => {
-                match transactions.look_version(&call.view, &call.key)? {
+                match transactions.look_version(&call.view, &call.key, Default::default())? {
                     Some(version) => done(TabletReply::GetVersion(version.map(copy))),
                     None => Started::Waiting(request),
                 }
@@ -410,7 +410,7 @@ impl Tablet {
     }
 
     async fn read_version(&self, call: calls::GetVersion) -> Result<Option<(Vec<u8>, Timestamp)>, Failure> {
-        let version = self.transactions.get_version(&call.view, &call.key).await?.map(copy);
+        let version = self.transactions.get_version(&call.view, &call.key, Default::default()).await?.map(copy);
         self.check_read(&call.view, &[call.key]).await.map(|()| version)
     }
 

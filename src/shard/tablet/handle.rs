@@ -133,7 +133,7 @@ impl Tablet {
         if !self.may_read_at_once(view, key) {
             return Ok(None);
         }
-        self.transactions.look_version(view, key).map_err(|failure| self.error(failure))
+        self.transactions.look_version(view, key, Default::default()).map_err(|failure| self.error(failure))
     }
 
     /// Runs a read while its read barrier is in flight, and returns its outcome only if the barrier passes.

@@ -97,7 +97,12 @@ impl Transactions {
     }
 
     /// The committed version of a key that a view sees, if that takes no waiting.
-    pub fn look_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<Option<ValueRef>>, Failure> {
+    pub fn look_version(
+        &self,
+        view: &ReadView,
+        key: &[u8],
+        unread: Unread,
+    ) -> Result<Option<Option<ValueRef>>, Failure> {
         self.check_leads()?;
         self.admit_snapshot(view.snapshot)?;
         self.admit_key(view.snapshot, key)?;
@@ -105,7 +110,7 @@ impl Transactions {
             return Ok(None);
         }
         self.demand().count_read(key);
-        Ok(match self.0.lsm.get_cached(&self.tree_view(view), key)? {
+        Ok(match RowLookup::new(&self.0.lsm, unread).get_cached(&self.tree_view(view), key)? {
             Cached::Found(value) => Some(Some(value)),
             Cached::Absent => Some(None),
             Cached::Unknown => None,
@@ -113,10 +118,10 @@ impl Transactions {
     }
 
     /// The same in any case.
-    pub async fn get_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<ValueRef>, Failure> {
-        match self.look_version(view, key)? {
+    pub async fn get_version(&self, view: &ReadView, key: &[u8], unread: Unread) -> Result<Option<ValueRef>, Failure> {
+        match self.look_version(view, key, unread)? {
             Some(version) => Ok(version),
-            None => boxed(self.await_version(view, key, Unread::default())).await,
+            None => boxed(self.await_version(view, key, unread)).await,
         }
     }
 

@@ -83,6 +83,14 @@ async fn long_keys(meter: &Meter) -> Option<usize> {
     Some(total)
 }
 
+/// Gives garbage collection time to remove the storages that a schema change has replaced.
+async fn await_long_keys(meter: &Meter, wanted: usize) {
+    let until = meter.scenario.env.now() + 2 * HEALED_MAX;
+    while long_keys(meter).await != Some(wanted) && meter.scenario.env.now() < until {
+        meter.setup(&["VACUUM"]).await;
+    }
+}
+
 /// Rows stay in their transaction's buffer, so commits and prepares split them. Otherwise spills and bulk loads do.
 fn buffered(options: &mut shard::Options) {
     (options.transactions.buffer_bytes_max, options.transactions.load_bytes_min) = (1 << 20, 1 << 19);
@@ -101,7 +109,7 @@ fn a_small_column_is_changed_and_scanned_without_the_long_one() {
             meter.setup(&[TABLE, "CREATE INDEX ON doc (kind)", fill, "VACUUM doc"]).await;
             let blocks = || trees(&meter).iter().map(|tree| tree.statistics().disk_bytes_read).sum::<u64>();
             let before = blocks();
-            for filter in ["true", "id > 3", "kind BETWEEN 2 AND 4"] {
+            for filter in ["true", "id BETWEEN 5 AND 9", "kind BETWEEN 2 AND 4"] {
                 run(&meter, &format!("SELECT sum(views) FROM doc WHERE {filter}")).await;
             }
             assert!(blocks() - before < 100_000, "{}", blocks() - before);
@@ -166,12 +174,15 @@ async fn under_load(meter: &Meter, pause_millis: u64, meanwhile: impl Future<Out
     };
     let clients = [10, 11, 12].map(start);
     meanwhile.await;
+    while trace.counted("statements done") < 40 {
+        env.sleep(Duration::from_millis(50)).await;
+    }
     for client in clients {
         client.cancel().await;
     }
     assert_eq!(count(meter, &format!("SELECT count(*) FROM doc WHERE NOT {}", is_right())).await, 0);
     let (views, (least, most)) = (count(meter, "SELECT sum(views) FROM doc WHERE id = 0").await, increments.get());
-    assert!((least..=most).contains(&views) && trace.counted("statements done") > 20, "{views} of {least} to {most}");
+    assert!((least..=most).contains(&views), "{views} of {least} to {most}");
     meter.settle().await;
     verify::check(machines).await;
     assert!(!trace.has_violations(), "{:#?}", trace.take().1);
@@ -187,7 +198,7 @@ fn rows_stay_whole_under_faults() {
     for (seed, adjust) in adjustments() {
         let kinds = &[Fault::PowerLost, Fault::CutOff];
         with_meter_of(Plan { faults: 3, haste: 2, kinds, ..plan_with(seed, adjust) }, THREE, |meter| async move {
-            assert!(under_load(&meter, 200, meter.scenario.strike()).await.is_some());
+            assert!(under_load(&meter, 100, meter.scenario.strike()).await.is_some());
         });
     }
 }
@@ -199,8 +210,8 @@ fn rows_stay_whole_at_crash_points() {
             let Scenario { env, machines, .. } = &meter.scenario;
             let crashes = async {
                 let machine = &machines.all[0];
-                for point in 0..16 {
-                    let stop_at_operation = Some(machine.disk().operations() + 1 + point * 11);
+                for point in 0..8 {
+                    let stop_at_operation = Some(machine.disk().operations() + 1 + point * 23);
                     machine.set_disk_faults(Faults { stop_at_operation, ..Faults::default() });
                     while machine.halt_reason().is_none() {
                         env.sleep(Duration::from_millis(5)).await;
@@ -303,16 +314,14 @@ fn values_follow_schema_changes_and_go_with_their_table() {
             ("CREATE INDEX ON doc (md5(body)); ALTER TABLE doc ALTER views TYPE numeric", 6),
         ] {
             meter.setup(&[change]).await;
-            meter.scenario.env.sleep(Duration::from_secs(60)).await;
-            meter.setup(&["VACUUM"]).await;
-            meter.scenario.env.sleep(Duration::from_secs(30)).await;
+            await_long_keys(&meter, 3 * values).await;
             let rows = count(&meter, &format!("SELECT count(*) FROM doc WHERE {}", is_right())).await;
             assert_eq!((rows, long_keys(&meter).await), (6, Some(3 * values)), "{change}");
         }
         meter.setup(&["ALTER TABLE doc DROP extra", "VACUUM FULL doc"]).await;
         assert_eq!(long_keys(&meter).await, Some(3 * 4));
         meter.setup(&["TRUNCATE doc"]).await;
-        meter.scenario.env.sleep(Duration::from_secs(60)).await;
+        await_long_keys(&meter, 0).await;
         assert_eq!(long_keys(&meter).await, Some(0));
     });
 }

@@ -20,7 +20,7 @@ use crate::{
     },
     rpc::{
         calls::Probe,
-        probe::{Entry, entries, push_range, ranges, seat_of, send},
+        probe::{Entry, column_bits, entries, keep_short_values, push_range, ranges, seat_of, send},
     },
     sql::program::read::Source,
 };
@@ -68,6 +68,16 @@ impl<'a> Probes<'a> {
             && index != IndexId::PRIMARY
             && (!table.is_placed_by_own_columns(index) || run.shard.router().is_enabled(Feature::RangeProbes));
         Ok(Probes { source, layout, call, homes: Vec::new(), is_page: false })
+    }
+
+    /// Tells the tablets which columns of their rows are decoded, once it is settled whether they send rows.
+    #[inline]
+    pub fn name_columns(&mut self) {
+        let source = self.source;
+        let has_rows = self.call.wants_rows || source.index == IndexId::PRIMARY && source.covered.is_none();
+        if has_rows && source.positions.len() < source.table.columns.len() {
+            self.call.columns = column_bits(&source.positions);
+        }
     }
 
     /// Doubles the limit, unless the replies might then be too many to merge.
@@ -181,10 +191,14 @@ impl<'a> Probes<'a> {
 }
 
 /// The reply of the core that leads the tablets of a call. It does not count as a read.
-pub(super) async fn ask(run: &Run<'_>, layout: Layout<'_>, call: Probe) -> Flow<Vec<u8>> {
+pub(super) async fn ask(run: &Run<'_>, layout: Layout<'_>, mut call: Probe) -> Flow<Vec<u8>> {
     let (router, must_be_latest) = (run.shard.router(), call.must_be_latest);
     let tablet = call.parts.first().ok_or(Stop::Declined)?.0;
-    let waiting = match router.local_core(tablet) {
+    let core = router.local_core(tablet);
+    if core.is_some() {
+        keep_short_values(&mut call);
+    }
+    let waiting = match core {
         Some(core) if core == router.core() => match try_read_here(run.shard.fragments(), layout, &call) {
             Some(reply) => return Ok(reply),
             None => read_here(run.shard.fragments(), layout, call),

@@ -18,7 +18,7 @@ use crate::{
     catalog::Keyspace,
     fragment::entries::RowKeys,
     kv::reads::BATCH_KEYS_MAX,
-    rpc::probe::{Entry, HAS_ROW, RANGES_MAX, column_bits, entries, push_range, ranges},
+    rpc::probe::{Entry, HAS_ROW, RANGES_MAX, entries, push_range, ranges},
     sql::program::read::{Arguments, KeyBounds, RangeRead, Route, Source},
     txn::Broken,
 };
@@ -48,6 +48,7 @@ pub(super) async fn read<'a>(
     }
     let wanted = probes.call.limit as usize;
     let in_turn = route(run, &mut probes, range, arguments).ok_or(Stop::Declined)?;
+    probes.name_columns();
     if run.shard.router().has_other_nodes() {
         fit_to_cluster(run, &mut probes, range, in_turn.len());
     }
@@ -64,15 +65,9 @@ pub(super) async fn read<'a>(
     Ok(Rows { is_partial, ..Rows::of(rows_of(run, &probes, &found).await?) })
 }
 
-/// Tells a leader what lets it save bytes and round trips. The read is routed, and asks so many partitions in turn.
+/// Tells a leader what lets it save round trips. The read is routed, and asks so many partitions in turn.
 fn fit_to_cluster(run: &Run<'_>, probes: &mut Probes<'_>, range: &RangeRead, in_turn: usize) {
     let (source, call) = (probes.source, &mut probes.call);
-    if source.index == IndexId::PRIMARY
-        && source.covered.is_none()
-        && source.positions.len() < source.table.columns.len()
-    {
-        call.columns = column_bits(&source.positions);
-    }
     let is_first = matches!(run.mode, Mode::Latest { has_read: false, .. }) && run.reads.0.is_empty();
     let is_one_call = call.parts.len() + in_turn == 1 || run.shard.transactions().is_broken(Broken::ProbesMoveApart);
     call.is_alone = is_first && is_one_call && !range.has_lookups && !looks_up_rows(source);

@@ -192,6 +192,7 @@ impl<'a> Reading<'a> {
         (probes.is_page, probes.call.reverse) = (first.is_some(), self.scan.reverse);
         // The reply would have the row in place of the entry's value, which in a unique index is the row's key.
         probes.call.wants_rows &= !(self.scan.with_key && table.is_placed_by_own_columns(index));
+        probes.name_columns();
         probes.call.parts.extend(self.targets.iter().map(|target| (target.tablet, target.positions.clone())));
         push_range(&start, end.as_deref(), &mut probes.call.ranges);
         let found = probes.first(run, &mut replies).await?;

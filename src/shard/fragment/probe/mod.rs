@@ -246,10 +246,7 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
     }
     let (mut position, mut reply) =
         (Position::new(ranges, true, call.reverse), Reply::new(layout, call, must_be_latest));
-    if call.columns != 0 && !call.wants_versions {
-        let kept = (0..u64::BITS - call.columns.leading_zeros()).filter(|column| (call.columns >> column) & 1 == 1);
-        position.unread = Unread::all_but(kept.map(|column| column as usize));
-    }
+    position.unread = unread(call);
     while !reply.is_full() && position.advance(parts, call.view).await? {
         // The read of a row may wait for a commit.
         position.release_permit();
@@ -266,6 +263,15 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
         }
     }
     if must_be_latest && position.has_passed_newer() { Err(Halt::Changed) } else { Ok(reply.finish(fragments)) }
+}
+
+/// The columns whose long values the caller does not need.
+fn unread(call: &Probe) -> Unread {
+    if call.columns == 0 || call.wants_versions {
+        return Unread::default();
+    }
+    let rests = std::iter::successors(Some(call.columns), |bits| Some(bits & (bits - 1)).filter(|rest| *rest != 0));
+    Unread::all_but(rests.map(|bits| bits.trailing_zeros() as usize))
 }
 
 #[inline]

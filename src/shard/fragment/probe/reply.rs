@@ -1,8 +1,8 @@
 //! Builds the reply to a probe from the entries that it finds, and reads their rows.
 
-use super::{Halt, Layout};
+use super::{Halt, Layout, unread};
 use crate::{
-    base::{limits::BATCH_BYTES, time::Timestamp},
+    base::{limits::BATCH_BYTES, row::long::Unread, time::Timestamp},
     error::Result,
     fragment::{
         entries::RowKeys,
@@ -11,7 +11,7 @@ use crate::{
     },
     rpc::{
         calls::Probe,
-        probe::{Entry, HAS_ROW, LACKS_ROW, VERSIONS_BYTES, push_columns, push_entry},
+        probe::{Entry, HAS_ROW, KEEPS_SHORT_VALUES, LACKS_ROW, VERSIONS_BYTES, push_columns, push_entry},
     },
     storage::lsm::ValueRef,
     txn::{Look, ReadView},
@@ -28,6 +28,8 @@ pub(super) struct Reply<'a> {
     call: &'a Probe,
     must_be_latest: bool,
     row_keys: Option<RowKeys>,
+    /// Of the rows that index entries point to.
+    unread: Unread,
     bytes: Vec<u8>,
     /// How many more entries it takes.
     room: u32,
@@ -38,7 +40,8 @@ pub(super) struct Reply<'a> {
 impl<'a> Reply<'a> {
     #[inline]
     pub fn new(layout: Layout<'a>, call: &'a Probe, must_be_latest: bool) -> Reply<'a> {
-        Reply { layout, call, must_be_latest, row_keys: None, bytes: Vec::new(), room: call.limit, seen: 0 }
+        let unread = if call.wants_rows { unread(call) } else { Unread::default() };
+        Reply { layout, call, must_be_latest, unread, row_keys: None, bytes: Vec::new(), room: call.limit, seen: 0 }
     }
 
     #[inline]
@@ -75,7 +78,7 @@ impl<'a> Reply<'a> {
             self.bytes.reserve(bytes.saturating_mul(self.room as usize + 1).min(BYTES_EXPECTED_MAX));
         }
         match self.call.columns {
-            0 => push(entry, &[], &mut self.bytes),
+            0 | KEEPS_SHORT_VALUES.. => push(entry, &[], &mut self.bytes),
             _ if self.bytes.len() + bytes > BATCH_BYTES => Err(Halt::GivesUp),
             columns => push_columns(entry, columns, &mut self.bytes).ok_or(Halt::Failed),
         }
@@ -98,10 +101,10 @@ impl<'a> Reply<'a> {
         let added = if is_global && !is_here() {
             None
         } else if self.must_be_latest {
-            let row = transactions.look_version(&ReadView::at(Timestamp::MAX), key)?;
+            let row = transactions.look_version(&ReadView::at(Timestamp::MAX), key, self.unread)?;
             row.map(|row| add(&unchanged(row, view)?))
         } else {
-            match transactions.look_with(view, key, add)? {
+            match transactions.look_columns(view, key, self.unread, add)? {
                 // The general plan reports an entry without a row.
                 Look::Value(added) | Look::Own(added) => Some(added.unwrap_or(Err(Halt::GivesUp))),
                 Look::Wait(_) | Look::Read => None,
@@ -121,10 +124,10 @@ impl<'a> Reply<'a> {
         let (_, key) = row_keys.of_entry(self.layout.table, self.layout.rows, tablet.id, entry.0, entry.1)?;
         let mut add = |row: &[u8]| push((entry.0, row), &[], &mut self.bytes);
         if self.must_be_latest {
-            let row = tablet.transactions.get_version(&ReadView::at(Timestamp::MAX), key).await?;
+            let row = tablet.transactions.get_version(&ReadView::at(Timestamp::MAX), key, self.unread).await?;
             return add(&unchanged(row, view)?);
         }
-        tablet.transactions.get_with(view, key, add).await?.unwrap_or(Err(Halt::GivesUp))
+        tablet.transactions.get_columns(view, key, self.unread, add).await?.unwrap_or(Err(Halt::GivesUp))
     }
 
     /// The bytes of the reply. The read of a query counts as a fragment.
