@@ -22,10 +22,11 @@ const SETUP: &str = "CREATE SEQUENCE calls; CREATE TABLE kind (id int PRIMARY KE
     CREATE TABLE acct (id int PRIMARY KEY, bal int, no bigint, code int UNIQUE, checked int CHECK (checked >= 0),
         kind int REFERENCES kind) PARTITION BY HASH (id);
     CREATE INDEX ON acct (bal);
+    CREATE FUNCTION pause() RETURNS bool STABLE LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.3); RETURN true; END $$;
     CREATE FUNCTION draw() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN nextval('calls'); END $$;
     CREATE FUNCTION counted() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('calls'); RETURN NEW; END $$";
 /// A condition that lets time pass after the snapshot, since computing takes none in the simulator.
-const SLOW: &str = "(SELECT pg_sleep(0.3)::text) = ''";
+const SLOW: &str = "(SELECT pause())";
 
 async fn run(session: &mut Session, text: &str) -> String {
     ask(session, text).await.unwrap_or_else(|error| panic!("{text}: {error:?}"))
