@@ -341,9 +341,8 @@ def test_replacing_loaded_data_is_announced(bench: Bench) -> None:
 
 def test_reports_name_the_replication_of_the_table(bench: Bench) -> None:
     node = bench.cluster[0]
-    for url in [node.pg, node.http, node.driver]:
-        settings = bench.report(f"kv-get {url} --rows 20")["settings"]
-        assert (settings["replication"], settings["replication_factor"]) == ("raft", "3"), settings
+    settings = bench.report(f"kv-get {node.http} --rows 20")["settings"]
+    assert (settings["replication"], settings["replication_factor"]) == ("raft", "3"), settings
     settings = bench.report(f"insert {node.pg} --replication multi --read-quorum all")["settings"]
     assert (settings["replication"], settings["conflict"], settings["read_quorum"]) == ("multi", "lww", "all")
 

@@ -305,7 +305,8 @@ async fn observe(
     let (mut series, mut length) = (Vec::<Interval>::new(), tick);
     let mut last = (0, 0);
     let (mut began, mut before) = (shared.begin, shared.begin);
-    let mut measuring = false;
+    // Without a warm-up, the clients have been measured since before this task first ran.
+    let mut measuring = warm_up.is_zero();
     loop {
         if !measuring && shared.begin.elapsed() >= warm_up {
             (measuring, began) = (true, Instant::now());
