@@ -94,7 +94,9 @@ async fn await_long_keys(meter: &Meter, wanted: usize) {
 /// Rows stay in their transaction's buffer, so commits and prepares split them. Otherwise spills and bulk loads do.
 fn buffered(options: &mut shard::Options) {
     (options.transactions.buffer_bytes_max, options.transactions.load_bytes_min) = (1 << 20, 1 << 19);
-    (options.lsm.memtable_bytes, options.lsm.compression) = (256 << 10, Compression::None);
+    for lsm in options.replication.iter_mut().map(|it| &mut it.lsm).chain([&mut options.lsm]) {
+        (lsm.memtable_bytes, lsm.compression) = (256 << 10, Compression::None);
+    }
 }
 
 fn plan_with(seed: u64, adjust: Adjust) -> Plan {
