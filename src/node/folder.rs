@@ -145,7 +145,7 @@ fn refuse_strangers<'n>(kind: &str, folder: &Path, found: impl Iterator<Item = &
     let message = format!("the {kind} directory {} is not empty, and does not belong to a node", folder.display());
     let count = strangers.len();
     let found = if count > 1 { format!("\"{first}\" and {} more", count - 1) } else { format!("\"{first}\"") };
-    let hint = match (kind, first.starts_with(SHARD_PREFIX)) {
+    let hint = match (kind, strangers.iter().any(|name| name.starts_with(SHARD_PREFIX))) {
         ("data", true) => {
             format!("The file {FILE_NAME} is missing: restore it from a backup, or choose another --data-dir.")
         }
