@@ -312,7 +312,7 @@ def test_embedded_clients_run_on_the_cores_that_the_flags_set(bench: Bench) -> N
     bench.run(f"load ycsb-a {url} --rows 100 --cores 2")
     assert "loaded with --cores 2" in bench.run(f"run ycsb-a {url} --cores 1", 1)
     assert "memory" in bench.run("ycsb-a embedded:sized --memory 1k", 1)
-    assert "lower --batch" in bench.run(f"run ycsb-a {url} --batch 100", 1)
+    bench.report(f"run ycsb-a {url} --batch 100")  # more rows than either core has
     # A shard refuses a key of another core, which would be an error in the report.
     for _ in range(10):
         servers = bench.report(f"run ycsb-a {url} --rate 200")["targets"][0]["usage"]["servers"]

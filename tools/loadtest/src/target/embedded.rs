@@ -153,17 +153,10 @@ impl Embedded {
         Ok(statements::Session::new(client).run_sql(statement).await?.concat())
     }
 
-    /// The cores that can run the clients of a plan on rows: at least one.
+    /// The cores that can run the clients of a plan on rows; none if batches have to span cores.
     pub async fn client_cores(&self, plan: &Arc<Plan>) -> Result<Vec<local::Core>, Failure> {
         let (running, plan) = (self.running().await?, plan.clone());
-        let cores = blocking(move || Ok(local::cores(&running, &plan))).await?;
-        if cores.is_empty() {
-            return Err(Failure::new(
-                "options",
-                "no core owns enough rows for a batch: lower --batch, or raise --rows",
-            ));
-        }
-        Ok(cores)
+        blocking(move || Ok(local::cores(&running, &plan))).await
     }
 
     pub async fn connect(&self, plan: &Arc<Plan>) -> Result<Session, Failure> {

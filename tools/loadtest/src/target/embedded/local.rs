@@ -36,13 +36,16 @@ pub struct Session {
     next_new: Cell<u64>,
 }
 
-/// The cores that own enough rows for one request.
+/// The cores that own rows; none if one of them has too few for a batch.
 pub(super) fn cores(running: &Running, plan: &Arc<Plan>) -> Vec<Core> {
     let core = |id| Core { running: running.clone(), plan: plan.clone(), id: ShardId(id), rows: Vec::new() };
     let mut cores: Vec<Core> = (0..running.node.shards()).map(core).collect();
     if !plan.only_adds() {
         plan.own.clone().for_each(|id| cores[usize::from(running.store.owner_of(id).0)].rows.push(id));
-        cores.retain(|core| core.rows.len() >= plan.batch as usize);
+        cores.retain(|core| !core.rows.is_empty());
+        if cores.iter().any(|core| core.rows.len() < plan.batch as usize) {
+            return Vec::new();
+        }
     }
     cores.retain(|core| running.store.has_buckets(core.id));
     cores

@@ -1,4 +1,4 @@
-//! Rows as keys and values, and the scans and loads of a range of them, which lies on all cores.
+//! Rows as keys and values, and the scans, loads and batches that span several cores.
 //!
 //! A key is the row's number, 8 bytes, big end first; a value is its version, 8 bytes, then the payload. Each core has a
 //! task that takes calls from a bounded queue and answers each when it is done, so that many are under way at once and
@@ -30,6 +30,7 @@ const BATCH_ROWS: u64 = 200;
 
 /// What a core is asked.
 enum Call {
+    Get(u64),
     Batch(Vec<(u64, Vec<u8>)>),
     /// The first rows from a number on, of one partition.
     Scan(PartitionId, u64, usize),
@@ -128,6 +129,10 @@ async fn serve(shard: Shard, mut receiver: Receiver<Envelope>) {
 
 async fn answer(shard: &Shard, call: Call) -> DistdbResult<Reply> {
     match call {
+        Call::Get(id) => {
+            let found = shard.local_get_with(&id.to_be_bytes(), |value| decode(id, value)).await?;
+            Ok(Reply::Rows(Vec::from_iter(found.transpose()?)))
+        }
         Call::Batch(rows) => write(shard, &rows).await.map(|()| Reply::Done),
         Call::Scan(partition, from, rows_max) => {
             let mut rows = Vec::new();
@@ -168,15 +173,29 @@ impl Session {
         match *operation {
             Operation::Scan { from, rows } => self.scan(from, rows as usize).await.map(Answer::Rows),
             Operation::Load { from, to } => self.load(from, to).await.map(|()| Answer::Written(to - from)),
+            Operation::ReadBatch { ref ids } => self.get_all(ids).await.map(Answer::Rows),
+            Operation::WriteBatch { ref ids, version } => {
+                self.put_all(ids, version).await.map(|()| Answer::Written(ids.len() as u64))
+            }
             _ => Err(Failure::new("0A000", "rows have no such operation")),
         }
     }
 
+    async fn get_all(&self, ids: &[u64]) -> Result<Vec<Row>, Failure> {
+        let calls = ids.iter().map(|id| self.store.call(self.store.owner_of(*id), Call::Get(*id)));
+        let mut found = Vec::new();
+        for reply in futures_util::future::try_join_all(calls).await? {
+            let Reply::Rows(rows) = reply else { return Err(Failure::new("answer", "not rows")) };
+            found.extend(rows);
+        }
+        Ok(found)
+    }
+
     /// Writes rows in batches of those that lie on one core, all cores at once.
-    async fn put_all(&self, ids: std::ops::Range<u64>) -> Result<(), Failure> {
+    async fn put_all(&self, ids: &[u64], version: u64) -> Result<(), Failure> {
         let mut batches: BTreeMap<ShardId, Vec<(u64, Vec<u8>)>> = BTreeMap::new();
-        for id in ids {
-            batches.entry(self.store.owner_of(id)).or_default().push((id, encode(&self.plan, id, 0)));
+        for &id in ids {
+            batches.entry(self.store.owner_of(id)).or_default().push((id, encode(&self.plan, id, version)));
         }
         let calls = batches.into_iter().map(|(owner, batch)| self.store.call(owner, Call::Batch(batch)));
         Failure::of_parts(futures_util::future::join_all(calls).await)
@@ -185,7 +204,7 @@ impl Session {
     async fn load(&self, from: u64, to: u64) -> Result<(), Failure> {
         let step = BATCH_ROWS * self.store.cores.len() as u64;
         for first in (from..to).step_by(step as usize) {
-            self.put_all(first..(first + step).min(to)).await.map_err(Failure::partial)?;
+            self.put_all(&Vec::from_iter(first..(first + step).min(to)), 0).await.map_err(Failure::partial)?;
         }
         Ok(())
     }
