@@ -3,14 +3,18 @@
 use super::{
     JoinKind, Node, Subplan,
     coordinated::Nesting,
-    expressions::{RoutineCalls, calls_volatile, is_free_of_columns},
+    expressions::{RoutineCalls, any, calls_volatile, is_free_of_columns},
     logical::Logical,
     write::{Change, ChangeSource},
 };
 use crate::{
     base::value::Value,
     catalog::Table,
-    sql::expr::{Comparison, Expr},
+    sql::expr::{
+        Comparison, Expr,
+        function::{self, Volatility},
+        functions::routines::calls_routine,
+    },
 };
 use std::sync::Arc;
 
@@ -34,6 +38,7 @@ impl Recheck {
         let is_possible = !assigned.any(|position| table.key_positions().any(|key| key == position))
             && treats_rows_apart(input, table)
             && input.depth() <= DEPTH_MAX
+            && !input.any_expression(&|expr| any(expr, &may_read_old_row))
             && !subplans.iter().any(|subplan| scans(&subplan.plan, table));
         is_possible.then(|| Arc::new(Recheck(input.copy())))
     }
@@ -120,6 +125,14 @@ fn is_repeatable(plan: &Logical, target: &Table) -> bool {
         _ => false,
     };
     !plan.operators().any(is_obstacle) && !plan.any_expression(&calls_volatile) && !plan.calls_set_routine()
+}
+
+/// Whether this calls a stable routine with values of a row. It reads at the statement's snapshot, so it could look up the old version.
+fn may_read_old_row(expr: &Expr) -> bool {
+    let Expr::Call { function, .. } = expr else { return false };
+    calls_routine(*function)
+        && function::volatility(*function) == Volatility::Stable
+        && any(expr, &|part| matches!(part, Expr::Column { .. } | Expr::Subplan { .. }))
 }
 
 fn scans(plan: &Node, table: &Table) -> bool {

@@ -23,6 +23,7 @@ const SETUP: &str = "CREATE SEQUENCE calls; CREATE TABLE kind (id int PRIMARY KE
         kind int REFERENCES kind) PARTITION BY HASH (id);
     CREATE INDEX ON acct (bal);
     CREATE FUNCTION pause() RETURNS bool STABLE LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.3); RETURN true; END $$;
+    CREATE FUNCTION balance(i int) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN (SELECT bal FROM acct WHERE id = i); END $$;
     CREATE FUNCTION draw() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN nextval('calls'); END $$;
     CREATE FUNCTION counted() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('calls'); RETURN NEW; END $$";
 /// A condition that lets time pass after the snapshot, since computing takes none in the simulator.
@@ -205,6 +206,7 @@ fn the_pipeline_applies_conditions_views_and_policies_to_the_newer_row() {
             ("UPDATE acct SET bal = 1 WHERE id = 8", "UPDATE acct SET checked = 1, bal = bal + 1", "UPDATE 400", 410),
             ("UPDATE acct SET id = 999 WHERE id = 7", "UPDATE acct SET checked = 1, bal = bal + 1", "UPDATE 402", 411),
             ("", "UPDATE acct SET bal = b.bal + 1 FROM acct b WHERE b.id = acct.id", "UPDATE 402", 411),
+            ("", "UPDATE acct SET bal = balance(id) + 1", "UPDATE 402", 411),
             ("", "SET LOCAL lock_timeout = 50; UPDATE acct SET checked = 1", "55P03", 9),
             ("", "SAVEPOINT s; UPDATE acct SET checked = 1, bal = 1; ROLLBACK TO s", "ROLLBACK", 9),
         ] {
