@@ -5,6 +5,7 @@ use super::{
     statement_tests::ask,
 };
 use distdb::coordinator::Session;
+use std::time::Duration;
 
 const STEPS_MAX: u64 = 100;
 const TABLE: [&str; 3] = [
@@ -37,7 +38,6 @@ impl Queue {
 
     async fn poll(&mut self, text: &str, expected: u32) {
         let (result, steps) = self.run(text).await;
-        println!("{steps} steps: {text}");
         assert!(
             result.starts_with(&format!("Int4({expected})\n")) && steps <= STEPS_MAX,
             "{text}: {result}, {steps} steps"
@@ -83,6 +83,8 @@ fn check_polls(shape: Shape, readers_node: usize) {
         // This snapshot keeps compaction from removing the dead entries.
         ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
         queue.run("DELETE FROM job WHERE id <= 500 OR id > 800 OR id % 5 > 0").await;
+        // The steps of the automatic ANALYZE must not count as those of a poll.
+        queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
         assert!(queue.poll_both_ends(505, 800).await > 2000, "the control: the first polls meet the dead entries");
 
         queue.run(&insert("200, 1000, 800")).await;

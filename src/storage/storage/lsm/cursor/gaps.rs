@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// The memory of one tree's gaps.
 const BYTES_MAX: usize = 256 << 10;
 /// Up to so many adjacent gaps stay apart. One joined gap would be too new for a reader that is a single delete behind.
-const CHAIN_MAX: usize = 8;
+const CHAIN_MAX: usize = 12;
 /// After so many splits without a scan, a write keeps only one side of a gap, so that refilling a table stays cheap.
 const SPLITS_MAX: u32 = 256;
 /// After so many writes without a scan that meets them, the gaps of an index are forgotten.

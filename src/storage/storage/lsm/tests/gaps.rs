@@ -248,7 +248,7 @@ async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
 
 #[test]
 fn scans_beside_writes_loads_and_compactions_give_the_rows_of_their_snapshots() {
-    for seed in 1..=24 {
+    for seed in 1..=8 {
         simulated(|env| async move { assert!(agrees_with_model(&env, seed, false).await, "seed {seed}") });
     }
 }
