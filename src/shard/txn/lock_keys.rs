@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     base::{
+        hash::HashSet,
         ids::TransactionId,
         lock_mode::{LockMode, LockModes},
         time::Timestamp,
@@ -183,17 +184,20 @@ impl Transactions {
     pub fn unlock_keys(&self, transaction: TransactionId, statement: u32, keys: &[Vec<u8>]) -> Result<(), Failure> {
         self.check_accepts()?;
         let state = &mut *self.0.state.borrow_mut();
-        // Claims are searched from the last.
-        for key in keys.iter().rev() {
-            let Some(open) = state.open.get_mut(&transaction) else { break };
+        let Some(open) = state.open.get_mut(&transaction) else { return Ok(()) };
+        let mut released: HashSet<u64> = HashSet::default();
+        for key in keys {
             let Some(taken) = open.locked.take_back(key, statement) else { continue };
             let others = state.locks.modes_of(key_hash(key), transaction).iter().filter(|mode| *mode != taken);
             let mut kept = others.fold(open.locked.modes_of(key), LockModes::with);
             if open.buffer.newest(key) != Own::Nothing {
                 kept = kept.with(LockMode::of_write(open.buffer.has_deleted(key)));
             }
-            reduce_lock(state, transaction, key_hash(key), kept);
+            state.locks.reduce(key_hash(key), transaction, kept);
+            released.extend(kept.is_empty().then(|| key_hash(key)));
         }
+        open.drop_claims(released);
+        state.note_grants();
         Ok(())
     }
 

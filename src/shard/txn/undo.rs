@@ -99,7 +99,11 @@ impl Open {
             locks.reduce(hash, transaction, needed);
             released.extend(needed.is_empty().then_some(hash));
         }
-        // These claims are among the last.
+        self.drop_claims(released);
+    }
+
+    /// Forgets the claims of released locks, which are among the last.
+    pub fn drop_claims(&mut self, mut released: HashSet<u64>) {
         let mut place = self.claims.len();
         while place > 0 && !released.is_empty() {
             place -= 1;

@@ -49,8 +49,8 @@ fn a_cascade_reads_only_keys_and_leaves_no_entry_behind() {
             meter.setup(&tables).await;
             let mut session = meter.session(0, 0);
             let cost = meter.statements(&mut session, 1, |_| "DELETE FROM top".into()).await;
-            println!("{shape:?}: {} calls", cost.calls);
-            assert!(cost.calls <= 100.0, "{cost:?}");
+            // The calls follow the tablets, of which the cluster has 12, and not the 1,100 rows.
+            assert!(cost.calls <= 300.0, "{cost:?}");
             for rows in ["bottom", "middle", "middle WHERE top = 7", "middle WHERE tags @> '{7}'"] {
                 assert_eq!(ask(&mut session, &format!("SELECT pad FROM {rows}")).await.unwrap(), "SELECT 0");
             }

@@ -12,6 +12,7 @@ use super::locking::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         features::Feature,
         hash::{HashMap, HashSet},
         lock_mode::{LockWait, RowLockMode},
@@ -96,11 +97,14 @@ pub(super) async fn lock(execution: &mut Execution<'_>, batch: &LockBatch) -> Re
     let is_next_alone = is_granted.len() < rows;
     // After an error too: the statement may run again with the locks that it has, and then wait for an earlier row.
     let given_back = if is_next_alone { give_back(execution, &attempts, is_granted.len()).await } else { Ok(()) };
-    match outcome {
-        // Shorter batches lead up to the row that exceeds the limit, which escalates or fails.
-        Err(error) if error.state() != SqlState::PROGRAM_LIMIT_EXCEEDED => return Err(error),
-        _ => given_back?,
+    if let Err(error) = outcome {
+        // Too many row locks escalate to a lock of the table, if the clause may wait.
+        let is_too_many = error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED;
+        let failed = attempts.last().filter(|it| is_too_many && it.clause.wait == LockWait::Wait).ok_or(error)?;
+        let (cancel, timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
+        boxed(execution.transaction().lock_table(failed.clause.table, timeout, cancel.requested())).await?;
     }
+    given_back?;
     for attempt in &attempts {
         confirm(execution, attempt, is_granted.len()).await?;
     }
