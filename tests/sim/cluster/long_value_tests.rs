@@ -327,3 +327,28 @@ fn values_follow_schema_changes_and_go_with_their_table() {
         assert_eq!(long_keys(&meter).await, Some(0));
     });
 }
+
+#[test]
+fn a_spilled_row_keeps_a_value_that_is_newer_than_the_snapshot() {
+    let spilling: Adjust = |options| {
+        buffered(options);
+        options.transactions.buffer_bytes_max = 1 << 10;
+    };
+    with_meter_of(plan_with(1, spilling), Shape::Single { cores: 1 }, |meter| async move {
+        meter.setup(&[TABLE, &insert(2, 3)]).await;
+        let (tree, mut session) = (trees(&meter).remove(0), meter.session(0, 0));
+        let range = (Bound::Included(distdb::catalog::FIRST_USER_STORAGE.0.to_be_bytes().to_vec()), Bound::Unbounded);
+        let mut cursor = tree.cursor(View::at(Timestamp::MAX), range, Direction::Forward);
+        assert!(cursor.next().await.unwrap() && long::is_split(cursor.value()));
+        let (key, snapshot) = (cursor.key().to_vec(), cursor.timestamp());
+        run(&meter, &format!("UPDATE doc SET {}", set_kind(4))).await;
+        let committed = tree.get(&View::at(Timestamp::MAX), &key).await.unwrap().unwrap().timestamp();
+        for statement in ["BEGIN", "UPDATE doc SET views = 1", "UPDATE doc SET views = 2"] {
+            ask(&mut session, statement).await.unwrap();
+        }
+        let own = tree.provisionals().into_iter().filter(|at| *at > committed).collect();
+        let row = tree.get(&View { snapshot, own }, &key).await.unwrap().unwrap();
+        assert!(row.timestamp() > committed && row.len() > 2 * long::INLINE_BYTES_MAX);
+        ask(&mut session, "ROLLBACK").await.unwrap();
+    });
+}

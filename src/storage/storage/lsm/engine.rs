@@ -310,8 +310,11 @@ impl Engine {
         if self.long.is_empty() {
             return self.find_visible(snapshot, held, view, key);
         }
-        let find = |key: &[u8]| self.find_visible(snapshot, held, view, key);
-        self.long.join(key, find(key)?, unread, &find)
+        let found = self.find_visible(snapshot, held, view, key)?;
+        // Under READ COMMITTED, an own version may keep a value that was committed after the snapshot.
+        let at = if let Lookup::Found(row) = &found { row.at.max(view.snapshot) } else { view.snapshot };
+        let view = View { snapshot: at, own: view.own.clone() };
+        self.long.join(key, found, unread, &|key: &[u8]| self.find_visible(snapshot, held, &view, key))
     }
 
     /// The newest version of a key that was not aborted.
