@@ -158,7 +158,8 @@ impl Cursor {
         self.snapshot.memtables().filter(|memtable| !memtable.is_empty()).count()
     }
 
-    /// Whether `try_next` may have passed a change that its view does not see. Any deleted range counts as one.
+    /// Whether `try_next` may have passed a change that its view does not see. Any deleted range counts as one, and an aborted
+    /// version does not.
     pub fn has_passed_newer(&self) -> bool {
         self.has_passed_newer
     }
@@ -230,7 +231,7 @@ impl Cursor {
                 return Ok(Step::Entry);
             }
             let is_final = is_final(seen, provisional.get(written_at));
-            self.has_passed_newer |= seen.is_none();
+            self.has_passed_newer |= seen.is_none() && !is_final;
             self.is_changing |= !is_final;
             if self.is_changing {
                 self.survey.stop_at(key, self.progress);
@@ -297,7 +298,7 @@ impl Cursor {
             let is_final = is_final(seen, provisional.get(written_at));
             self.is_changing |= !is_final;
             let Some(timestamp) = seen else {
-                self.has_passed_newer = true;
+                self.has_passed_newer |= !is_final;
                 self.progress.skipped += u64::from(is_final);
                 continue;
             };
