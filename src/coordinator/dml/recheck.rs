@@ -60,7 +60,7 @@ pub struct NewerRows {
 }
 
 impl NewerRows {
-    /// Reads locked rows. The statement is stale if one is gone, because it may live on under another key.
+    /// Reads locked rows. The statement is stale if one is gone or replaced, because it may live on under another key.
     pub async fn read(
         execution: &mut Execution<'_>,
         (table, recheck): (&Table, &Recheck),
@@ -73,6 +73,11 @@ impl NewerRows {
         let latest =
             ReadView { snapshot: if is_broken { view.snapshot } else { latest.snapshot }, schema: None, ..view };
         let stored = unrecorded_values(execution, keys, latest).await?;
+        // After the read, which has waited for every commit that it sees.
+        let cancel = execution.connection.cancel.clone();
+        if cancel.race(RecheckLocks::may_be_replaced(execution.transaction(), keys, view.snapshot)).await? {
+            return Err(stale_snapshot());
+        }
         let rows = execution.connection.preemptible().run(|| decode(table, keys, stored)).await?;
         let plan = bind(execution, |context| Ok(rechecked_rows(recheck, rows, context))).await?;
         let query =

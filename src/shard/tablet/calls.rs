@@ -152,6 +152,8 @@ macro_rules! tablet_calls {
         } -> Vec<KeyState>, repeatable;
         /// Marks those of some locked keys as skipped that may have changed since the snapshot.
         146 FindChangedKeys { snapshot: Timestamp, keys: Vec<Vec<u8>> } -> Vec<KeyState>, repeatable;
+        /// The same for rows that may have been deleted, even if their keys are in use again. It needs the feature `row_rechecks`.
+        147 FindDeletedKeys { snapshot: Timestamp, keys: Vec<Vec<u8>> } -> Vec<KeyState>, repeatable;
         /// Whether a transaction still has its locks here. It counts as used.
         52 RenewLocks { transaction: TransactionId } -> bool, repeatable;
         /// Reserves the timestamp that the transaction's [`Prepare`] will propose, or raises it to `least`.
@@ -240,6 +242,7 @@ impl TabletRequest {
                 | Self::RenewLocks(_)
                 | Self::FindSkippedKeys(_)
                 | Self::FindChangedKeys(_)
+                | Self::FindDeletedKeys(_)
         )
     }
 

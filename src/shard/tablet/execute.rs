@@ -337,6 +337,10 @@ impl Tablet {
                 let states = transactions.find_skipped((transaction, snapshot), &keys, request, free_max).await;
                 states.map(TabletReply::FindSkippedKeys)
             }
+            TabletRequest::FindDeletedKeys(call) => {
+                crate::txn::deletions::find_deleted(transactions, call.snapshot, &call.keys)
+                    .map(TabletReply::FindDeletedKeys)
+            }
             TabletRequest::FindChangedKeys(call) => {
                 transactions.find_changed(call.snapshot, call.keys).await.map(TabletReply::FindChangedKeys)
             }

@@ -59,6 +59,7 @@ impl Counts {
 /// What one transaction has written here, by storage; nearly always one.
 #[derive(Default)]
 pub struct Written {
+    pub(super) deleted: super::deletions::Deleted,
     first: Option<(StorageId, Counts)>,
     others: Vec<(StorageId, Counts)>,
     /// What it wrote before it sampled these storages.
@@ -73,7 +74,10 @@ impl Written {
         match kind {
             WriteKind::Insert(_) => counts.inserted += 1,
             WriteKind::Put(_) => counts.updated += 1,
-            WriteKind::Delete => counts.deleted += 1,
+            WriteKind::Delete => {
+                counts.deleted += 1;
+                self.deleted.add(key);
+            }
             WriteKind::Lock => {}
         }
     }
@@ -84,7 +88,10 @@ impl Written {
             let Some((storage, IndexId::PRIMARY, ..)) = key::split(entry.key) else { continue };
             let counts = self.of(storage);
             match entry.value {
-                None => counts.deleted += 1,
+                None => {
+                    counts.deleted += 1;
+                    self.deleted.add(entry.key);
+                }
                 Some(_) if entry.insert => counts.inserted += 1,
                 Some(_) => counts.updated += 1,
             }

@@ -236,6 +236,7 @@ impl Transactions {
         self.demand().count_writes(writes.iter().map(|write| write.key.as_slice()));
         let started = self.start_commit(None, changes_of(writes), Vec::new(), &[])?;
         self.0.changed.add(&written);
+        self.0.state.borrow_mut().deletions.note(written.deleted, started.at);
         Ok(started)
     }
 
@@ -309,6 +310,7 @@ impl Transactions {
         }
         let started = self.start_commit(Some(transaction), changes, versions, &open.spilled_storages)?;
         self.0.changed.add(&open.written);
+        self.0.state.borrow_mut().deletions.note(open.written.deleted, started.at);
         Ok(Tried::Done(started))
     }
 

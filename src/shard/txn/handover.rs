@@ -274,6 +274,7 @@ fn import(exported: OpenTransaction, mut open: Open) -> Open {
         let mode = mode.and_then(|mode| LockMode::ALL.get(mode as usize).copied());
         open.locked.insert(key.to_vec(), mode.unwrap_or(LockMode::AccessExclusive), statement);
     }
+    open.written.deleted = super::deletions::Deleted::UNKNOWN;
     open.locked.are_wanted = exported.wants_locks;
     open.spilled = exported.spilled.iter().map(|spilled| (spilled.statement, Timestamp(spilled.version))).collect();
     open.own = open.spilled.iter().map(|(_, version)| *version).collect();

@@ -45,6 +45,7 @@ mod commit;
 mod confirmed;
 mod controls;
 mod delete_range;
+pub(crate) mod deletions;
 mod demand;
 mod drain;
 mod entries;

@@ -5,6 +5,7 @@ use super::{
     aborted::Aborted,
     buffer::Buffer,
     changed::Written,
+    deletions::{Deleted, Deletions},
     fence::Fences,
     gate::Gate,
     load::{Installing, Load},
@@ -100,6 +101,7 @@ pub struct Prepared {
     /// The end of its record.
     pub end: LogPosition,
     pub ender: Ender,
+    pub deleted: Deleted,
 }
 
 /// Who is to end a prepared transaction.
@@ -132,6 +134,7 @@ pub struct State {
     pub asked_up_to: TransactionId,
     /// See `confirmed.rs`.
     pub confirmed_at: Timestamp,
+    pub deletions: Deletions,
     pub pending: PendingTable,
     pub locks: Locks,
     pub applying: Queue,
@@ -156,6 +159,7 @@ impl State {
             aborted: Aborted::new(aborts_max),
             asked_up_to: TransactionId(sequencer.last().0),
             confirmed_at: Timestamp::MIN,
+            deletions: Deletions::since(sequencer.last()),
             pending: PendingTable::default(),
             locks: Locks::new(sequencer),
             applying: Queue::new(applied),

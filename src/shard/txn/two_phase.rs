@@ -120,6 +120,7 @@ impl Transactions {
         drop(state);
         let found = Found { proposed, participants, versions, changes, locked, start, end };
         self.add_prepared(transaction, found, &open.spilled_storages);
+        self.0.state.borrow_mut().prepared.entry(transaction).and_modify(|it| it.deleted = open.written.deleted);
         Counters::count(&self.0.statistics.prepared);
         Ok((proposed, end))
     }
@@ -161,7 +162,8 @@ impl Transactions {
         let mut state = self.0.state.borrow_mut();
         let number = state.pending.insert(pending.clone(), pending_keys(&pending.changes, &locked));
         let ender = Ender::Coordinator(self.0.env.recently());
-        let prepared = Prepared { pending, number, participants, versions, locked, start, end, ender };
+        let deleted = super::deletions::Deleted::UNKNOWN;
+        let prepared = Prepared { pending, number, participants, versions, locked, start, end, ender, deleted };
         state.prepared.insert(transaction, prepared);
     }
 
@@ -219,6 +221,7 @@ impl Transactions {
             Decision::Commit(at) => {
                 // Another participant may have proposed it, on another node: what is drawn from now on is later.
                 self.0.sequencer.saw(at);
+                self.0.state.borrow_mut().deletions.note(prepared.deleted, at);
                 self.resolve(&prepared.versions, Resolution::Committed(at));
                 // Not in log order, so the mark stays where it is: a restart applies the record again.
                 self.0.lsm.apply(pairs(&prepared.pending.changes), at, applied);

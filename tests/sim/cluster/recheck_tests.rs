@@ -245,3 +245,38 @@ fn equal_statements_do_not_deadlock() {
         assert_eq!(number(&mut pair.large, "SELECT sum(bal) FROM acct").await, 6 * ROWS);
     });
 }
+
+fn check_reused_keys(shape: Shape) {
+    const MOVE: &str = "UPDATE acct SET id = -id WHERE id = KEY";
+    const SHIFT: &str = "UPDATE acct SET id = CASE id WHEN KEY THEN -id ELSE KEY END WHERE id IN (KEY, KEY + 1)";
+    with_pair(shape, ROWS, async |mut pair| {
+        let (Pair { meter, large, other }, mut id) = (&mut pair, 300);
+        // The first runs in fragments, and the second in the pipeline.
+        for column in ["no", "checked"] {
+            for texts in [
+                &["BEGIN", MOVE, "INSERT INTO acct VALUES (KEY)", "COMMIT"][..],
+                &[MOVE, "INSERT INTO acct VALUES (KEY)"],
+                &["DELETE FROM acct WHERE id = KEY; INSERT INTO acct VALUES (KEY), (-KEY)"],
+                &["DELETE FROM acct WHERE id = KEY", "INSERT INTO acct VALUES (KEY), (-KEY)"],
+                &["BEGIN", SHIFT, "INSERT INTO acct VALUES (KEY + 1)", "COMMIT"],
+            ] {
+                id += 2;
+                let reusing = async {
+                    meter.scenario.env.sleep(Duration::from_millis(50)).await;
+                    for text in texts {
+                        run(other, &text.replace("KEY", &id.to_string())).await;
+                    }
+                };
+                zip(run(large, &format!("UPDATE acct SET {column} = {id} WHERE {SLOW}")), reusing).await;
+                let missed = format!("SELECT count(*) FROM acct WHERE {column} IS DISTINCT FROM {id}");
+                assert_eq!(number(large, &missed).await, 0, "{column}: {texts:?}");
+            }
+        }
+        pair.check_indexes().await;
+    });
+}
+
+#[test]
+fn a_statement_runs_again_if_another_row_has_taken_a_key() {
+    [ONE, THREE].into_iter().for_each(check_reused_keys);
+}
