@@ -152,7 +152,8 @@ fn has_effects_between_rows(plan: &Node, context: &Context) -> bool {
             Node::Sort { .. } | Node::TopN { .. } | Node::Aggregate { .. } | Node::Gather(_) => {}
             Node::Filter { predicate, .. } if has_other_effects(predicate) => return true,
             Node::Project { expressions, .. } if needs_single_rows(expressions, context) => return true,
-            Node::Sequential { operation, .. } if matches!(&**operation, Operation::SetFunctions(it) if it.has_routine()) => {
+            Node::Sequential { operation, .. } if matches!(&**operation, Operation::SetFunctions(it) if it.has_routine()) =>
+            {
                 return true;
             }
             _ => pending.extend(node.inputs()),
