@@ -121,7 +121,8 @@ fn statements_on_three_nodes_stay_within_their_budgets() {
         [2.2, 6.8, 0.1, 0.2],
         [1.7, 5.0, 0.1, 0.2],
         [0.9, 6.2, 3.2, 0.2],
-        [3.4, 20.0, 6.2, 1.3],
+        // The messages vary from 19.6 to 20.2 with the seed. One more for each transaction exceeds the budget.
+        [3.4, 20.5, 6.2, 1.3],
     ];
     assert_budgets(Shape::Cluster { nodes: 3, cores: 1 }, budgets);
 }
