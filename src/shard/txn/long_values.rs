@@ -34,7 +34,7 @@ pub(super) fn is_long(value: Option<&[u8]>) -> bool {
     value.is_some_and(|value| value.len() > INLINE_BYTES_MAX)
 }
 
-/// See the module.
+/// Splits the rows that a tablet's leader writes.
 #[derive(Clone, Copy)]
 pub(super) struct Splitter<'a>(pub &'a Transactions);
 

@@ -97,7 +97,7 @@ impl Transaction {
     }
 
     /// Sends all tablets their keys at once, and tells which of them they mark as skipped.
-    async fn ask_tablets<F: Future<Output = Result<Vec<KeyState>>>>(
+    pub(super) async fn ask_tablets<F: Future<Output = Result<Vec<KeyState>>>>(
         &self,
         keys: &[Vec<u8>],
         call: impl Fn(TabletId, Vec<Vec<u8>>) -> F,

@@ -88,14 +88,9 @@ impl RecheckLocks {
 
     /// Whether any of a few locked rows may have been deleted after `snapshot`, so that its key now belongs to another row.
     pub async fn may_be_replaced(transaction: &Transaction, keys: &[Vec<u8>], snapshot: Timestamp) -> Result<bool> {
-        let (catalog, mut by_tablet) = (transaction.catalog(), BTreeMap::<TabletId, Vec<Vec<u8>>>::new());
-        for key in keys {
-            by_tablet.entry(route(&catalog, key)?).or_default().push(key.clone());
-        }
         let router = transaction.kv.router();
-        let calls =
-            by_tablet.into_iter().map(|(tablet, keys)| router.call(tablet, calls::FindDeletedKeys { snapshot, keys }));
-        Ok(all(calls.collect()).await?.iter().any(|states| states.contains(&KeyState::Skipped)))
+        let find = |tablet, keys| router.call(tablet, calls::FindDeletedKeys { snapshot, keys });
+        Ok(transaction.ask_tablets(keys, find).await?.contains(&true))
     }
 
     /// Undoes their statement. A row that a later statement has written stays locked by that write.

@@ -166,7 +166,7 @@ fn cheapest_join(chain: &[Gap]) -> usize {
     (0..chain.len() - 1).min_by_key(loss).unwrap_or(0)
 }
 
-/// See the module.
+/// The known dead key ranges of one tree, by index.
 #[derive(Default)]
 pub struct Gaps {
     indexes: RefCell<BTreeMap<u64, IndexGaps>>,

@@ -84,7 +84,7 @@ impl Runs {
     }
 }
 
-/// See the module.
+/// Records the dead key ranges that one cursor passes, and looks up the known ones.
 pub struct Survey {
     reader: Moment,
     /// The end of the active memtable when the cursor was opened.
