@@ -2,25 +2,30 @@
 
 use super::{
     AsyncTable, Consistency, CrdtOp, DriverOptions, Key, PartitionMap, Receipt, Record, Rows,
+    batch::{Item, Kind, Ticket},
     dispatch::Delivery,
     job::{Operation, Settings},
-    unexpected,
-    users::Users,
+    lock, unexpected,
+    users::{Progress, Users},
     worker::Worker,
 };
 use crate::{
     base::{
         join::join_all,
         locking::{LockStrategy, TransactionOptions},
+        session::SessionToken,
         sqlstate::SqlState,
     },
     error::{Effect, Error, Result},
-    transport::kv::{self, Call, Empty, MergeKind, Outcome, Request},
+    transport::kv::{self, Call, Empty, ItemEffect, MergeKind, Outcome, Request},
 };
 use bytes::Bytes;
 use std::{
+    future::poll_fn,
     ops::Deref,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
+    task::Poll,
+    time::Duration,
 };
 
 /// Records of one page of a range, and the memory of all pages.
@@ -104,12 +109,12 @@ impl AsyncKvClient {
 
     /// The value of a key. Of several siblings it gives the newest, and a later write replaces none that the user has not seen.
     pub async fn get(&self, key: impl Into<Key>) -> Result<Option<Vec<u8>>> {
-        Ok(self.read(key.into(), Call::Get, false).await?.map(|record| record.value))
+        self.get_value(key.into()).await
     }
 
     /// A record with all its siblings. The user's next write of the key replaces them.
     pub async fn get_record(&self, key: impl Into<Key>) -> Result<Option<Record>> {
-        self.read(key.into(), Call::Get, true).await
+        self.read(key.into(), Call::Get, true, Duration::ZERO).await
     }
 
     /// Writes a value. In a vector namespace it replaces the versions that the user has seen, and is a sibling of the others.
@@ -137,7 +142,7 @@ impl AsyncKvClient {
     /// [`AsyncKvClient::get`] for each key, with the results in the same order. The values share no snapshot.
     pub async fn get_many<K: Into<Key>>(&self, keys: impl IntoIterator<Item = K>) -> Vec<Result<Option<Vec<u8>>>> {
         let keys: Vec<Key> = keys.into_iter().map(Into::into).collect();
-        self.many(keys, |key| self.get(key)).await
+        self.many(keys, |key| self.get_value(key)).await
     }
 
     /// [`AsyncKvClient::put`] for each pair, with the results in the same order. Each write succeeds or fails by itself, and they
@@ -160,7 +165,7 @@ impl AsyncKvClient {
     /// Changes a counter or set, and creates it if there is none.
     pub async fn apply_crdt(&self, key: impl Into<Key>, op: impl Into<CrdtOp>) -> Result<Receipt> {
         let call = kv::CrdtRequest { key: Some(key.into().encode()), op: Some(op.into().encode()) };
-        self.change(Call::ApplyCrdt(call)).await.map(Receipt::decode)
+        self.change(Call::ApplyCrdt(call), Duration::ZERO).await.map(Receipt::decode)
     }
 
     /// The records of a partition key between two clustering keys, which are both included. Outside a transaction, every 10,000
@@ -243,7 +248,7 @@ impl AsyncKvClient {
     /// What the user has written and read, for the `session` of the HTTP API, `SET distdb.session` or another driver.
     pub fn session_token(&self) -> String {
         let token = self.users().progress(&self.user).token;
-        if token.is_empty() { crate::base::session::SessionToken::default().to_string() } else { token }
+        if token.is_empty() { SessionToken::default().to_string() } else { token }
     }
 
     /// Has the user see at least what the session of such a token has.
@@ -269,15 +274,14 @@ impl AsyncKvClient {
     }
 
     fn users(&self) -> MutexGuard<'_, Users> {
-        // No change of the maps can panic half-way.
-        self.shared.users.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared.users)
     }
 
     fn owner(&self) -> [&str; 2] {
         [&self.user, &self.settings.request.namespace]
     }
 
-    /// Queues many calls together, so that the driver's thread packs them. A transaction takes one step at a time.
+    /// Queues many calls together, so that they share batches. A transaction takes one step at a time.
     async fn many<T, F: Future>(&self, inputs: Vec<T>, call: impl Fn(T) -> F) -> Vec<F::Output> {
         let at_once = if self.settings.request.tx_id.is_empty() { MANY_AT_ONCE } else { 1 };
         let (mut results, mut inputs) = (Vec::with_capacity(inputs.len()), inputs.into_iter());
@@ -288,10 +292,51 @@ impl AsyncKvClient {
         results
     }
 
-    async fn read(&self, key: Key, call: fn(kv::GetRequest) -> Call, shows_siblings: bool) -> Result<Option<Record>> {
+    /// Adds an operation to a batch. `None` if it has to be sent singly.
+    async fn join_batch(&self, item: Item<'_>) -> Option<Ticket> {
+        poll_fn(|context| match self.settings.may_batch(item.kind == Kind::Write) {
+            true => self.shared.worker.lanes.poll_push(&self.settings.request, &item, context.waker()),
+            false => Poll::Ready(None),
+        })
+        .await
+    }
+
+    async fn get_value(&self, key: Key) -> Result<Option<Vec<u8>>> {
+        let mut spent = Duration::ZERO;
+        let ticket = self.join_batch(Item { kind: Kind::Get, key: key.parts(), value: None, clock: 0 }).await;
+        if let Some(ticket) = ticket {
+            if let Some(effect) = ticket.effect(self.settings.delivery.timeout).await? {
+                self.forget_context(key);
+                return match effect {
+                    ItemEffect::Found(value) => Ok(Some(value.to_vec())),
+                    ItemEffect::Absent(_) => Ok(None),
+                    _ => Err(other_result()),
+                };
+            }
+            spent = ticket.age.elapsed();
+        }
+        // Boxed, so that a batched get does not pay for moving the larger future.
+        Ok(Box::pin(self.read(key, Call::Get, false, spent)).await?.map(|record| record.value))
+    }
+
+    /// A namespace with batches of gets has no siblings, so a context is of an earlier namespace with its name.
+    fn forget_context(&self, key: Key) {
+        let mut users = self.users();
+        if users.has_contexts() {
+            users.set_context(self.owner(), &key.encode(), None);
+        }
+    }
+
+    async fn read(
+        &self,
+        key: Key,
+        call: fn(kv::GetRequest) -> Call,
+        shows_siblings: bool,
+        spent: Duration,
+    ) -> Result<Option<Record>> {
         let key = key.encode();
         let call = call(kv::GetRequest { key: Some(key.clone()) });
-        let Outcome::Lookup(lookup) = self.call_with(call, shows_siblings).await? else {
+        let Outcome::Lookup(lookup) = self.call_with(call, spent).await? else {
             return Err(other_result());
         };
         let record = lookup.record.map(Record::decode);
@@ -303,13 +348,57 @@ impl AsyncKvClient {
 
     /// Writes a value, or removes the key (`None`).
     async fn write(&self, key: Key, value: Option<Bytes>, context: Option<String>) -> Result<Receipt> {
-        let (key, is_put) = (key.encode(), value.is_some());
+        let (key, mut spent) = (key.encode(), Duration::ZERO);
         let context = context.or_else(|| self.users().context(self.owner(), &key));
+        let sent = self.users().progress(&self.user);
+        let clock = SessionToken::clock_in(&sent.token).0;
+        let item =
+            Item { kind: Kind::Write, key: [&key.partition_key, &key.clustering_key], value: value.as_deref(), clock };
+        if context.is_none()
+            && let Some(ticket) = self.join_batch(item).await
+        {
+            match ticket.effect(self.settings.delivery.timeout).await? {
+                Some(&ItemEffect::Committed(timestamp)) => {
+                    return self.receipt_of(&ticket, timestamp, sent).map(Receipt::decode);
+                }
+                Some(_) => return Err(other_result().with_effect(Effect::Unknown)),
+                None => spent = ticket.age.elapsed(),
+            }
+        }
+        Box::pin(self.write_alone(key, value, context, spent)).await
+    }
+
+    /// Ends a write that its batch has committed.
+    fn receipt_of(&self, ticket: &Ticket, timestamp: u64, sent: Progress) -> Result<kv::Receipt> {
+        let Some(operation) = ticket.replicated() else {
+            return Ok(kv::Receipt { timestamp, ..kv::Receipt::default() });
+        };
+        let (receipt, session) = operation.response(timestamp, &sent.token)?;
+        self.advance(sent, session).map(|()| receipt)
+    }
+
+    /// Takes the token of a response, which is empty if the call has not changed it.
+    fn advance(&self, sent: Progress, received: String) -> Result<()> {
+        if received.is_empty() {
+            return Ok(());
+        }
+        let advanced = self.users().advance(&self.user, sent, received);
+        advanced.map_err(|_| unexpected("a session token that is not valid").with_effect(Effect::Unknown))
+    }
+
+    async fn write_alone(
+        &self,
+        key: kv::Key,
+        value: Option<Bytes>,
+        context: Option<String>,
+        spent: Duration,
+    ) -> Result<Receipt> {
+        let is_put = value.is_some();
         let call = match value {
             Some(value) => Call::Put(kv::PutRequest { key: Some(key.clone()), value, context }),
             None => Call::Delete(kv::DeleteRequest { key: Some(key.clone()), context }),
         };
-        let receipt = self.change(call).await.inspect_err(|error| {
+        let receipt = self.change(call, spent).await.inspect_err(|error| {
             // The context may be of a namespace that was dropped and created again.
             if error.state() == SqlState::INVALID_PARAMETER_VALUE {
                 self.users().set_context(self.owner(), &key, None);
@@ -324,24 +413,25 @@ impl AsyncKvClient {
         Ok(Receipt::decode(receipt))
     }
 
-    async fn change(&self, call: Call) -> Result<kv::Receipt> {
-        let Outcome::Receipt(receipt) = self.send_write(call).await? else {
+    async fn change(&self, call: Call, spent: Duration) -> Result<kv::Receipt> {
+        let Outcome::Receipt(receipt) = self.send_write(call, spent).await? else {
             return Err(other_result().with_effect(Effect::Unknown));
         };
         Ok(receipt)
     }
 
     pub(super) async fn call_rows(&self, call: Call) -> Result<kv::TableRows> {
-        let outcome = if kv::is_write(&call) { self.send_write(call).await } else { self.call(call).await };
+        let outcome =
+            if kv::is_write(&call) { self.send_write(call, Duration::ZERO).await } else { self.call(call).await };
         let Outcome::TableRows(rows) = outcome? else { return Err(other_result().with_effect(Effect::Unknown)) };
         Ok(rows)
     }
 
     /// A transaction does not commit while one of its writes has no definite answer.
-    async fn send_write(&self, call: Call) -> Result<Outcome> {
+    async fn send_write(&self, call: Call, spent: Duration) -> Result<Outcome> {
         let doubtful = self.settings.doubtful_writes.as_deref();
         doubtful.inspect(|count| _ = count.fetch_add(1, Ordering::SeqCst));
-        let outcome = self.call(call).await;
+        let outcome = self.call_with(call, spent).await;
         if !outcome.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
             doubtful.inspect(|count| _ = count.fetch_sub(1, Ordering::SeqCst));
         }
@@ -356,17 +446,14 @@ impl AsyncKvClient {
     }
 
     fn call(&self, call: Call) -> impl Future<Output = Result<Outcome>> {
-        self.call_with(call, false)
+        self.call_with(call, Duration::ZERO)
     }
 
-    async fn call_with(&self, call: Call, needs_record: bool) -> Result<Outcome> {
+    async fn call_with(&self, call: Call, spent: Duration) -> Result<Outcome> {
         let (sent, delivery) = (self.users().progress(&self.user), &self.settings.delivery);
-        let operation = Operation { settings: self.settings.clone(), session: sent.token.clone(), call, needs_record };
+        let operation = Operation { settings: self.settings.clone(), session: sent.token.clone(), call, spent };
         let response = self.shared.worker.call(operation).await?;
-        if !response.session.is_empty() {
-            let advanced = self.users().advance(&self.user, sent, response.session);
-            advanced.map_err(|_| unexpected("a session token that is not valid").with_effect(Effect::Unknown))?;
-        }
+        self.advance(sent, response.session)?;
         match response.result {
             Some(Outcome::NotOwner(_)) => {
                 let message = format!(
@@ -405,7 +492,7 @@ impl AsyncTransaction {
         Ok(self
             .client
             .namespace(namespace)
-            .read(key.into(), Call::GetForUpdate, false)
+            .read(key.into(), Call::GetForUpdate, false, Duration::ZERO)
             .await?
             .map(|record| record.value))
     }
@@ -417,7 +504,8 @@ impl AsyncTransaction {
 
     /// The same for a key of another namespace.
     pub async fn get_for_share_in(&self, namespace: &str, key: impl Into<Key>) -> Result<Option<Vec<u8>>> {
-        let record = self.client.namespace(namespace).read(key.into(), Call::GetForShare, false).await?;
+        let record =
+            self.client.namespace(namespace).read(key.into(), Call::GetForShare, false, Duration::ZERO).await?;
         Ok(record.map(|record| record.value))
     }
 
@@ -428,7 +516,7 @@ impl AsyncTransaction {
                 .with_hint("The transaction was rolled back. Run it again."));
         }
         self.is_open = false;
-        self.client.change(Call::CommitTransaction(Empty {})).await.map(drop)
+        self.client.change(Call::CommitTransaction(Empty {}), Duration::ZERO).await.map(drop)
     }
 
     /// Discards the writes, and returns when the locks are released.
@@ -453,7 +541,7 @@ impl Drop for AsyncTransaction {
     fn drop(&mut self) {
         if self.is_open {
             let (settings, call) = (self.client.settings.clone(), Call::AbortTransaction(Empty {}));
-            self.client.shared.worker.post(Operation { settings, session: String::new(), call, needs_record: false });
+            self.client.shared.worker.post(Operation { settings, session: String::new(), call, spent: Duration::ZERO });
         }
     }
 }

@@ -1,245 +1,156 @@
-//! Packs the gets, puts and deletes that wait for one core into batches, and sends all other calls one by one.
+//! Sends the batches that are due and the single calls, on the driver's thread.
 //!
-//! No timer is involved. An operation leaves at once if its lane has no batch in flight. Otherwise it may wait for an answer, or for
-//! enough others to join it ([`Lane::is_due`]). Gets and writes have separate lanes, so that no get waits for a sync.
-//!
-//! A batch is sent once. What it leaves undone goes to [`Dispatcher::send`] as a single call, which waits, retries and finds errors.
+//! A batch is sent once. What it leaves undone returns from its callers as single calls, for which [`Dispatcher::send`] waits,
+//! retries and finds errors.
 
 use super::{
-    dispatch::{CachedMap, Delivery, Dispatcher, Target},
-    job::{Answered, Job, Operation},
+    batch::{Batch, Kind},
+    dispatch::{Delivery, Dispatcher},
+    job::{Job, Operation},
+    lanes::{LaneId, Lanes, Routes},
 };
 use crate::{
-    base::sqlstate::SqlState,
-    env::{Env, TaskClass, signal::Signal, wait::Promise},
-    error::{Effect, Error, Result},
-    transport::kv::{self, Login, Request, batch::Packer},
+    base::limits::CALLS_PER_LINK_MAX,
+    env::{Env, TaskClass, signal::Signal},
+    error::Effect,
+    transport::kv::{self, BatchResults, Login, Request},
 };
-use std::{
-    cell::{Cell, RefCell},
-    collections::{BTreeMap, VecDeque},
-    rc::Rc,
-    time::Duration,
-};
+use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
-/// Batches of a lane in flight from which on further operations wait. Writes have one more, which waits at the node for the sync.
-const GET_BATCHES: usize = 2;
-const WRITE_BATCHES: usize = 3;
-/// So many operations leave in any case, or the round trip would limit the throughput.
-const ENOUGH_ITEMS: usize = 32;
-/// For so long a lane sends single calls after a server has said that it takes no batches.
-const REFUSAL_TIME: Duration = Duration::from_secs(5);
-/// Namespaces whose lanes are kept.
-const NAMESPACES_MAX: usize = 1024;
+/// As many requests as one connection takes, so that none is refused.
+const IN_FLIGHT_MAX: usize = CALLS_PER_LINK_MAX;
+/// How often all targets of a namespace are chosen again, so that batches return to a replica that was lost.
+const ROUTES_TIME: Duration = Duration::from_secs(1);
 
-/// The gets, or the writes, of one namespace for one server.
-struct Lane {
-    namespace: String,
-    target: Target,
-    is_write: bool,
-    queued: RefCell<VecDeque<Queued>>,
-    batches_in_flight: Cell<usize>,
-    items_in_flight: Cell<usize>,
-    /// The most operations that were lately queued or in flight together.
-    load: Cell<usize>,
-    /// It is in [`Batcher::due`].
-    is_listed: Cell<bool>,
-    refused_until: Cell<Duration>,
-}
-
-struct Queued {
-    job: Job,
-    deadline: Duration,
-}
-
-/// The routing of the operations that have arrived together, so that only the first for a tablet has to choose its server.
-struct Routes {
-    namespace: String,
-    map: Option<CachedMap>,
-    /// By tablet, and by whether they write.
-    lanes: BTreeMap<(u32, bool), Option<Rc<Lane>>>,
-}
-
-/// By target, and by whether they write.
-type Lanes = BTreeMap<(Target, bool), Rc<Lane>>;
-
-/// The calls in flight of one driver.
+/// The requests in flight of one driver.
 pub(super) struct Batcher {
     env: Env,
     dispatcher: Rc<Dispatcher>,
+    lanes: Arc<Lanes>,
     login: Option<Login>,
-    /// By namespace.
-    lanes: RefCell<BTreeMap<String, Lanes>>,
-    /// The lanes that may have a batch to send.
-    due: RefCell<Vec<Rc<Lane>>>,
-    /// Since the last flush.
-    routes: RefCell<Option<Routes>>,
+    /// Of each operation in a batch.
+    timeout: Duration,
     unanswered: Cell<usize>,
     answered: Signal,
 }
 
 impl Batcher {
-    pub fn new(env: Env, dispatcher: Rc<Dispatcher>, login: Option<Login>) -> Rc<Batcher> {
-        let (lanes, due, routes, unanswered, answered) = Default::default();
-        Rc::new(Batcher { env, dispatcher, login, lanes, due, routes, unanswered, answered })
+    pub fn new(
+        env: Env,
+        dispatcher: Rc<Dispatcher>,
+        lanes: Arc<Lanes>,
+        login: Option<Login>,
+        timeout: Duration,
+    ) -> Rc<Batcher> {
+        let (unanswered, answered) = Default::default();
+        Rc::new(Batcher { env, dispatcher, lanes, login, timeout, unanswered, answered })
     }
 
-    /// Sends a call, or queues it until [`Batcher::flush`].
-    pub fn accept(self: &Rc<Self>, job: Job) {
-        self.unanswered.set(self.unanswered.get() + 1);
-        let deadline = self.env.recently().saturating_add(job.operation.settings.delivery.timeout);
-        let Some(lane) = self.route(&job.operation) else { return self.send_alone(job, deadline) };
-        lane.queued.borrow_mut().push_back(Queued { job, deadline });
-        if !lane.is_listed.replace(true) {
-            self.due.borrow_mut().push(lane);
-        }
-    }
-
-    /// Sends the batches that are due.
-    pub fn flush(self: &Rc<Self>) {
-        self.routes.take();
-        for lane in self.due.borrow_mut().drain(..) {
-            lane.is_listed.set(false);
-            self.send_due(&lane);
-        }
-    }
-
-    /// Waits until fewer calls are unanswered.
-    pub async fn until_fewer_than(self: &Rc<Self>, count: usize) {
-        while self.unanswered.get() >= count {
-            let answered = self.answered.wait();
-            self.flush();
-            answered.await;
-        }
-    }
-
-    fn route(&self, operation: &Operation) -> Option<Rc<Lane>> {
-        let ((key, _), namespace) = (operation.batchable()?, &operation.settings.request.namespace);
-        let (mut routes, is_write) = (self.routes.borrow_mut(), kv::is_write(&operation.call));
-        routes.take_if(|routes| routes.namespace != *namespace);
-        let Routes { map, lanes, .. } = routes.get_or_insert_with(|| Routes {
-            namespace: namespace.clone(),
-            map: self.dispatcher.batch_map(namespace),
-            lanes: BTreeMap::new(),
-        });
-        let tablet = map.as_ref().map_or(0, |map| map.0.message.partitions[map.0.partition_of(key)].tablet);
-        let choose = || {
-            let lane = self.lane(namespace, self.dispatcher.batch_target(namespace, key)?, is_write);
-            (self.env.recently() >= lane.refused_until.get()).then_some(lane)
-        };
-        lanes.entry((tablet, is_write)).or_insert_with(choose).clone()
-    }
-
-    fn lane(&self, namespace: &str, target: Target, is_write: bool) -> Rc<Lane> {
-        let mut all = self.lanes.borrow_mut();
-        if let Some(lane) = all.get(namespace).and_then(|lanes| lanes.get(&(target, is_write))) {
-            return lane.clone();
-        }
-        // A lane with queued operations lives on in `due`, or in the task of a batch.
-        if all.len() >= NAMESPACES_MAX {
-            all.pop_first();
-        }
-        let (queued, batches_in_flight, items_in_flight, load, is_listed, refused_until) = Default::default();
-        let lane = Rc::new(Lane {
-            namespace: namespace.into(),
-            target,
-            is_write,
-            queued,
-            batches_in_flight,
-            items_in_flight,
-            load,
-            is_listed,
-            refused_until,
-        });
-        all.entry(namespace.into()).or_default().insert((target, is_write), lane.clone());
-        lane
-    }
-
-    fn send_due(self: &Rc<Self>, lane: &Rc<Lane>) {
-        while let Some((packer, batch)) = lane.take_batch() {
-            lane.batches_in_flight.set(lane.batches_in_flight.get() + 1);
-            let (this, lane, count) = (self.clone(), lane.clone(), batch.len());
-            lane.items_in_flight.update(|items| items + count);
+    /// Starts the batches that are due.
+    pub fn send_due(self: &Rc<Self>) {
+        for (lane, batch) in self.lanes.take_due() {
+            let (this, count) = (self.clone(), batch.count);
             let sending = async move {
-                this.send_batch(&lane, packer, batch).await;
-                lane.batches_in_flight.set(lane.batches_in_flight.get() - 1);
-                lane.items_in_flight.update(|items| items - count);
-                this.send_due(&lane);
+                this.begin_request().await;
+                let is_multi_leader = this.send_batch(&lane, batch).await;
+                this.correct_routes(&lane.namespace, None);
+                // Only after all its callers were woken, or the first of them to return would leave alone.
+                this.lanes.finish(lane, count, is_multi_leader);
+                this.end_request();
+                this.send_due();
             };
             self.env.spawn(TaskClass::Query, sending).detach();
         }
     }
 
-    async fn send_batch(self: &Rc<Self>, lane: &Lane, packer: Packer, batch: Vec<Queued>) {
-        let (namespace, call) = (lane.namespace.clone(), Some(packer.into_call(lane.is_write)));
-        let request = Request { namespace, login: self.login.clone(), call, ..Request::default() };
-        // All have the driver's timeout, so the oldest has the earliest deadline.
-        let deadline = batch.first().map_or(Duration::ZERO, |oldest| oldest.deadline);
-        let results = match self.dispatcher.send_batch(lane.target, &request, batch.len(), deadline).await {
-            Ok((results, _)) => results,
-            Err(error) => return self.fail_batch(lane, batch, &error),
-        };
-        for (Queued { job, deadline }, result) in batch.into_iter().zip(results) {
-            match result.effect {
-                Some(effect) => self.answer(job.answer, Ok(Answered::InBatch(effect))),
-                None => self.send_alone(job, deadline),
-            }
-        }
-    }
-
-    fn fail_batch(self: &Rc<Self>, lane: &Lane, batch: Vec<Queued>, error: &Error) {
-        let now = self.env.now();
-        if error.state() == SqlState::FEATURE_NOT_SUPPORTED {
-            lane.refused_until.set(now + REFUSAL_TIME);
-        }
-        // The queued operations would meet the same failure.
-        let sent = batch.into_iter().map(|queued| (queued, error.effect()));
-        let unsent = lane.queued.take().into_iter().map(|queued| (queued, Effect::NotDone));
-        for (Queued { job, deadline }, effect) in sent.chain(unsent) {
-            if effect == Effect::Unknown || effect == error.effect() && now >= deadline {
-                self.answer(job.answer, Err(error.clone()));
-            } else {
-                self.send_alone(job, deadline);
-            }
-        }
-    }
-
-    fn send_alone(self: &Rc<Self>, Job { operation, answer }: Job, deadline: Duration) {
-        let (this, Operation { settings, session, call, .. }) = (self.clone(), operation);
+    /// Starts a single call, once there is room.
+    pub async fn send_alone(self: &Rc<Self>, Job { operation, answer }: Job) {
+        self.begin_request().await;
+        let (this, Operation { settings, session, call, spent }) = (self.clone(), operation);
         let request = Request { session, call: Some(call), login: self.login.clone(), ..settings.request.clone() };
-        let delivery = Delivery { timeout: deadline.saturating_sub(self.env.recently()), ..settings.delivery.clone() };
+        let delivery =
+            Delivery { timeout: settings.delivery.timeout.saturating_sub(spent), ..settings.delivery.clone() };
         let sending = async move {
+            let key = request.key().filter(|_| settings.may_batch(request.is_write()));
             let response = this.dispatcher.send(request, &delivery).await;
-            this.answer(answer, response.map(|response| Answered::Alone(Box::new(response))));
+            if let Some(key) = key {
+                this.correct_routes(&settings.request.namespace, Some(&key));
+            }
+            answer.fulfil(response);
+            this.end_request();
         };
         self.env.spawn(TaskClass::Query, sending).detach();
     }
 
-    fn answer(&self, promise: Promise<Result<Answered>>, response: Result<Answered>) {
-        promise.fulfil(response);
-        self.unanswered.set(self.unanswered.get() - 1);
+    /// Waits until nothing is queued or in flight.
+    pub async fn until_idle(&self) {
+        while self.unanswered.get() > 0 || !self.lanes.is_idle() {
+            self.answered.wait().await;
+        }
+    }
+
+    async fn begin_request(&self) {
+        while self.unanswered.get() >= IN_FLIGHT_MAX {
+            self.answered.wait().await;
+        }
+        self.unanswered.update(|count| count + 1);
+    }
+
+    fn end_request(&self) {
+        self.unanswered.update(|count| count - 1);
         self.answered.set();
+    }
+
+    /// Returns whether it has made multi-leader writes.
+    async fn send_batch(&self, lane: &LaneId, mut batch: Batch) -> bool {
+        if self.dispatcher.is_lost(lane.target) {
+            batch.answer(Ok(BatchResults::default()));
+            return false;
+        }
+        let (namespace, call) = (String::from(&*lane.namespace), Some(batch.take_call()));
+        let mut request = Request { namespace, login: self.login.clone(), call, ..Request::default() };
+        if lane.kind == Kind::Write {
+            lane.quorums.add_to(&mut request, batch.clock);
+        }
+        let deadline = self.timeout.saturating_sub(batch.age.elapsed()).saturating_add(self.env.now());
+        let answer = self.dispatcher.send_batch(lane.target, &request, batch.count, deadline).await;
+        if let Err(error) = &answer {
+            for unsent in self.lanes.fail(lane, error) {
+                unsent.answer(if error.effect() == Effect::NotDone {
+                    Err(error.clone())
+                } else {
+                    Ok(BatchResults::default())
+                });
+            }
+        }
+        let is_multi_leader = answer.as_ref().is_ok_and(|(results, _)| !results.operations.is_empty());
+        batch.answer(answer.map(|(results, _)| results));
+        is_multi_leader
+    }
+
+    /// Passes on to the lanes what the dispatcher has learned from a request. That of a single call has a key.
+    fn correct_routes(&self, namespace: &str, key: Option<&kv::Key>) {
+        let (dispatcher, now) = (&self.dispatcher, self.env.recently());
+        self.lanes.change_routes(namespace, |routes| match (dispatcher.batch_map(namespace), routes) {
+            (_, routes) if dispatcher.is_behind_routers() => *routes = Routes::AnyRouter,
+            (None, routes) => *routes = Routes::Nowhere,
+            (Some(map), Routes::ByTablet { map: known, targets, expiry })
+                if Arc::ptr_eq(&map, known) && now < *expiry =>
+            {
+                if let Some(tablet) = key.map(|key| map.0.tablet_of(key)) {
+                    targets.insert(tablet.0, dispatcher.target_of(tablet));
+                }
+            }
+            (Some(map), routes) => {
+                let targets = map.0.tablets().map(|tablet| (tablet.0, dispatcher.target_of(tablet))).collect();
+                *routes = Routes::ByTablet { map, targets, expiry: now + ROUTES_TIME };
+            }
+        });
     }
 }
 
-impl Lane {
-    /// Whether so many queued operations leave now. Beside other batches they must be a fair part of the load: callers that wait
-    /// for their answers return in the groups in which they left, so small batches would stay small.
-    fn is_due(&self, queued: usize) -> bool {
-        let (batches, batches_max) =
-            (self.batches_in_flight.get(), if self.is_write { WRITE_BATCHES } else { GET_BATCHES });
-        batches == 0 || queued >= ENOUGH_ITEMS || batches < batches_max && queued >= self.load.get() / batches_max
-    }
-
-    /// The oldest operations, if a batch is due.
-    fn take_batch(&self) -> Option<(Packer, Vec<Queued>)> {
-        let (mut queued, mut packer) = (self.queued.borrow_mut(), Packer::default());
-        if queued.is_empty() || !self.is_due(queued.len()) {
-            return None;
-        }
-        self.load.update(|load| (load * 7 / 8).max(queued.len() + self.items_in_flight.get()));
-        let items = queued.iter().map_while(|next| next.job.operation.batchable());
-        let count = items.take_while(|&(key, value)| packer.push(key, value)).count();
-        Some((packer, queued.drain(..count).collect()))
+impl Drop for Batcher {
+    fn drop(&mut self) {
+        self.lanes.close();
     }
 }

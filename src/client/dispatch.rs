@@ -25,6 +25,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
@@ -56,7 +57,7 @@ pub(super) enum Target {
 }
 
 /// A map, and the version that it came with.
-pub(super) type CachedMap = Rc<(PartitionMap, u64)>;
+pub(super) type CachedMap = Arc<(PartitionMap, u64)>;
 
 /// The connections and caches of one driver or router.
 pub(super) struct Dispatcher {
@@ -109,17 +110,36 @@ impl Dispatcher {
         Ok(response)
     }
 
-    /// Where a batch with this key goes. `None` if the cached map does not tell, or the namespace's mode has no batches.
-    pub fn batch_target(&self, namespace: &str, key: &kv::Key) -> Option<Target> {
+    /// Where a batch with this key goes. `None` if the cached map does not tell, or the namespace's mode has no such batches.
+    pub fn batch_target(&self, namespace: &str, key: &kv::Key, is_write: bool) -> Option<Target> {
         if self.directory.is_behind_routers() {
             return Some(Target::AnyRouter);
         }
-        self.directory.choose(self.batch_map(namespace)?.0.tablet_of(key), false, &[]).map(Target::Core)
+        let cached = self.batch_map(namespace).filter(|cached| is_write || cached.0.has_leaders())?;
+        self.target_of(cached.0.tablet_of(key))
+    }
+
+    /// The same for a tablet with its replicas.
+    pub fn target_of(&self, tablet: (u32, &[Seat])) -> Option<Target> {
+        self.directory.choose(tablet, false, &[]).map(Target::Core)
+    }
+
+    pub fn is_behind_routers(&self) -> bool {
+        self.directory.is_behind_routers()
+    }
+
+    /// Whether a target that was chosen earlier has lost its connection.
+    pub fn is_lost(&self, target: Target) -> bool {
+        matches!(target, Target::Core(seat) if self.directory.is_lost(seat))
     }
 
     /// The map by which [`Dispatcher::batch_target`] chooses a core.
     pub fn batch_map(&self, namespace: &str) -> Option<CachedMap> {
-        self.maps.borrow().get(namespace).filter(|cached| !cached.0.has_readable_replicas()).cloned()
+        self.maps
+            .borrow()
+            .get(namespace)
+            .filter(|cached| !cached.0.has_readable_replicas() || !cached.0.has_leaders())
+            .cloned()
     }
 
     /// Brings the map of a request's namespace into the cache.
@@ -134,7 +154,7 @@ impl Dispatcher {
         request: &Request,
         count: usize,
         deadline: Duration,
-    ) -> Result<(Vec<kv::ItemResult>, u64)> {
+    ) -> Result<(kv::BatchResults, u64)> {
         let seat = match target {
             Target::Core(seat) => seat,
             Target::AnyRouter => self.directory.all(&[]).first().copied().ok_or_else(no_server)?,
@@ -144,7 +164,7 @@ impl Dispatcher {
             self.keep_current(request, map_version);
         }
         match result {
-            Some(Outcome::Batch(batch)) if batch.results.len() == count => Ok((batch.results, map_version)),
+            Some(Outcome::Batch(batch)) if batch.results.len() == count => Ok((batch, map_version)),
             _ => {
                 let effect = if request.is_write() { Effect::Unknown } else { Effect::NotDone };
                 Err(unexpected("results that do not fit the batch").with_effect(effect))
@@ -317,7 +337,7 @@ impl Dispatcher {
         let mut maps = self.maps.borrow_mut();
         let cached = match fetched {
             Ok(Response { result: Some(Outcome::Map(map)), map_version, .. }) => {
-                Rc::new((PartitionMap::new(map)?, map_version))
+                Arc::new((PartitionMap::new(map)?, map_version))
             }
             Ok(_) => return Err(unexpected("no partition map")),
             Err(error) => {

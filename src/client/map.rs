@@ -55,7 +55,11 @@ impl PartitionMap {
 
     /// The partition that has a key.
     pub fn partition_of(&self, key: &kv::Key) -> usize {
-        let bytes_max = 2 * (key.partition_key.len() + key.clustering_key.len() + 3);
+        self.partition_of_parts([&key.partition_key, &key.clustering_key])
+    }
+
+    pub(super) fn partition_of_parts(&self, [partition_key, clustering_key]: [&[u8]; 2]) -> usize {
+        let bytes_max = 2 * (partition_key.len() + clustering_key.len() + 3);
         let (mut stack, mut heap) = ([0u8; STACK_BYTES], Vec::new());
         let encoded = if bytes_max <= STACK_BYTES {
             &mut stack[..]
@@ -63,9 +67,9 @@ impl PartitionMap {
             heap.resize(bytes_max, 0);
             &mut heap[..]
         };
-        let mut length = key::write_bytes(&key.partition_key, encoded);
+        let mut length = key::write_bytes(partition_key, encoded);
         if self.message.includes_clustering_key {
-            length += key::write_bytes(&key.clustering_key, &mut encoded[length..]);
+            length += key::write_bytes(clustering_key, &mut encoded[length..]);
         }
         let after = match self.buckets {
             0 => self.message.partitions.partition_point(|partition| partition.start[..] <= encoded[..length]),
@@ -81,6 +85,11 @@ impl PartitionMap {
     pub fn tablet_of(&self, key: &kv::Key) -> (u32, &[Seat]) {
         let tablet = self.message.partitions[self.partition_of(key)].tablet;
         (tablet, self.replicas.get(&tablet).map_or(&[], Vec::as_slice))
+    }
+
+    /// All tablets with their replicas.
+    pub(super) fn tablets(&self) -> impl Iterator<Item = (u32, &[Seat])> {
+        self.replicas.iter().map(|(tablet, replicas)| (*tablet, &replicas[..]))
     }
 
     /// The name of the node with each partition's first replica.

@@ -28,19 +28,23 @@
 //! # Ok::<(), distdb::Error>(())
 //! ```
 //!
-//! All handles of a driver share one thread (`worker.rs`), which packs calls into batches (`batcher.rs`), and routes and retries
-//! (`dispatch.rs`). The state of the users (`users.rs`) is on the callers' side, so a [`Router`] has none.
+//! Callers pack their operations into batches (`lanes.rs`). All handles of a driver share one thread (`worker.rs`), which sends those
+//! (`batcher.rs`), and routes and retries single calls (`dispatch.rs`).
+//! The state of the users (`users.rs`) is on the callers' side, so a [`Router`] has none.
 //!
 //! Invariant: a write is sent again only after an answer or a failure that proves that it had no effect.
 
 mod async_client;
+mod batch;
 mod batcher;
 mod blocking;
 mod directory;
 mod dispatch;
 mod driver;
 mod job;
+mod lanes;
 mod map;
+mod multi_batch;
 mod options;
 mod record;
 mod router;
@@ -61,9 +65,20 @@ pub use router::Router;
 pub use table::{AsyncTable, Table, TableRow};
 
 use crate::{base::sqlstate::SqlState, error::Error};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A response that does not fit its request.
 fn unexpected(what: &str) -> Error {
     Error::new(SqlState::PROTOCOL_VIOLATION, format!("the server has sent {what}"))
         .with_hint("Use a driver of the same version as the nodes.")
+}
+
+fn ended() -> Error {
+    Error::new(SqlState::CONNECTION_FAILURE, "the driver's thread has ended or did not start")
+        .with_hint("It needs a few threads and file descriptors; check `ulimit -u` and `ulimit -n`.")
+}
+
+/// No change under the driver's locks can panic half-way, so a poisoned lock is still good.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

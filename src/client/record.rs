@@ -37,6 +37,10 @@ impl<P: AsRef<[u8]>, C: AsRef<[u8]>> From<(P, C)> for Key {
 }
 
 impl Key {
+    pub(super) fn parts(&self) -> [&[u8]; 2] {
+        [&self.partition_key, &self.clustering_key]
+    }
+
     pub(super) fn encode(self) -> kv::Key {
         kv::Key { partition_key: self.partition_key.into(), clustering_key: self.clustering_key.into() }
     }

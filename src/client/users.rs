@@ -69,6 +69,10 @@ impl Users {
         Ok(())
     }
 
+    pub fn has_contexts(&self) -> bool {
+        !self.contexts.is_empty()
+    }
+
     pub fn context(&self, owner: [&str; 2], key: &kv::Key) -> Option<String> {
         if self.contexts.is_empty() { None } else { self.contexts.get(&context_key(owner, key)).cloned() }
     }

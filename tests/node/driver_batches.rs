@@ -1,6 +1,7 @@
 //! The driver's batches: what they save, that their items are independent, and their bounds.
 
 use crate::{
+    api::Api,
     driver::{Router, connect, send_raw, send_raw_within, start_single, text},
     harness::{Folder, Node, free_ports},
     key_value::state,
@@ -8,7 +9,7 @@ use crate::{
 };
 use distdb::{
     Result,
-    base::join::join_all,
+    base::{join::join_all, session::SessionToken, time::Timestamp},
     client::KvClient,
     error::Effect,
     transport::{
@@ -38,7 +39,7 @@ fn sendable<F: Future + Send>(future: F) -> F {
     future
 }
 
-/// The batch calls, on keys that begin with `prefix`. Writes to `docs`, and all calls on `lww`, travel one by one.
+/// The batch calls, on keys that begin with `prefix`. Writes to `docs`, and gets of `lww`, travel one by one.
 pub fn check_calls(client: &KvClient, prefix: &str) {
     for (namespace, count) in [("records", 600), ("docs", 4), ("lww", 4)] {
         let (client, keys) = (client.as_async().namespace(namespace), keys(prefix, count));
@@ -144,6 +145,60 @@ fn operations_in_flight_share_frames() {
         assert!(puts <= 0.2 && gets <= 0.2);
         // The control: these are never batched.
         assert!(frames_per_operation(&node, keys.iter().map(|key| client.get_record(key))) >= 2.0);
+    }
+}
+
+#[test]
+fn last_write_wins_writes_share_frames_and_keep_their_own_results() {
+    let (folder, port) = (Folder::new(), free_ports(2));
+    let (node, certs) = start_single(&folder, port);
+    let definition = serde_json::json!({ "name": "lww", "replication": "multi", "index_fields": ["color"] });
+    assert_eq!(Api::new(node.http_port).call("POST", "/namespaces", definition).0, 201);
+    let (router, keys) = (Router::start(port, &certs), keys("", IN_FLIGHT));
+    for port in [port, router.1] {
+        let client = connect(port, &certs).async_client("").namespace("lww").with_quorums(1, 1);
+        block_on(client.delete_many(&keys));
+        let users = Vec::from_iter(keys.iter().map(|key| (client.user(key), key)));
+        assert!(frames_per_operation(&node, users.iter().map(|(user, key)| user.put(*key, "{}"))) <= 0.5);
+
+        // The replica refuses the operation with this value, whose index entry is too long.
+        let too_long = format!(r#"{{"color": "{}"}}"#, "x".repeat(30_000));
+        let value = |key: &String| if *key == keys[100] { too_long.as_str() } else { "{}" };
+        let puts = users.iter().map(|(user, key)| Box::pin(user.put(*key, value(key))));
+        for ((user, key), receipt) in users.iter().zip(block_on(join_all(puts.collect()))) {
+            if **key == keys[100] {
+                assert_eq!(state(receipt), "54000");
+                continue;
+            }
+            let (receipt, token) = (receipt.unwrap(), user.session_token().parse::<SessionToken>().unwrap());
+            assert!(receipt.op_id.is_some() && receipt.acks == 1 && token.clock().0 >= receipt.timestamp);
+            assert_eq!(block_on(user.get_record(*key)).unwrap().unwrap().timestamp, receipt.timestamp);
+        }
+
+        let (mut ahead, now) = (SessionToken::default(), Timestamp(block_on(client.delete("k")).unwrap().timestamp));
+        ahead.observe(Timestamp::from_millis(now.millis() + 10_000));
+        client.resume_session(&ahead.to_string()).unwrap();
+        assert!(block_on(client.put("k", "{}")).unwrap().timestamp > ahead.clock().0);
+
+        // A driver that sends no clock would not read the tokens.
+        let older = kv::Request { namespace: "lww".into(), ..request(Call::WriteBatch, &[item("k", None)]) };
+        assert_eq!(states(send_raw(port, &certs, vec![body(older)])), ["0A000"]);
+    }
+}
+
+/// A call is first polled with one waker and then awaited with another, or dropped. More wait than all batches hold.
+#[test]
+fn callers_that_wait_for_room_or_leave_delay_no_others() {
+    let (folder, port) = (Folder::new(), free_ports(2));
+    let (node, certs) = start_single(&folder, port);
+    let (client, keys) = (connect(port, &certs).async_client(""), keys("", 50));
+    assert_eq!(states(block_on(client.put_many(keys.iter().zip(&keys)))), ["ok"; 50]);
+    let mut gets = Vec::from_iter(keys.iter().cycle().take(5000).map(|key| (key, Box::pin(client.get(key)))));
+    node.signal("-STOP");
+    let ended = Vec::from_iter(gets.iter_mut().map(|(_, get)| block_on(poll_once(get))));
+    node.signal("-CONT");
+    for ((key, get), ended) in gets.into_iter().zip(ended).rev().step_by(3) {
+        assert_eq!(text(ended.unwrap_or_else(|| block_on(get))), *key);
     }
 }
 

@@ -89,6 +89,22 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
+/// Measures how long a thread without a runtime has waited.
+#[derive(Clone, Copy)]
+pub struct Stopwatch(Instant);
+
+impl Stopwatch {
+    /// Reads the clock.
+    pub fn start() -> Stopwatch {
+        Stopwatch(Instant::now())
+    }
+
+    /// The time since the start.
+    pub fn elapsed(self) -> Duration {
+        self.0.elapsed()
+    }
+}
+
 struct Slot<T> {
     value: Option<T>,
     is_closed: bool,

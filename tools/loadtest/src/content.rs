@@ -9,20 +9,35 @@ pub struct Content {
 
 /// Groups in the table of facts.
 pub const GROUPS: u64 = 100;
+/// The letters that one random number gives.
+const PIECE_BYTES: usize = 10;
 
 impl Content {
     /// Printable text of `value_bytes` bytes; every version of every row differs.
     pub fn payload(&self, id: u64, version: u64) -> String {
-        const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_";
-        let mut state = mix(self.seed ^ mix(id) ^ mix(version).rotate_left(17));
-        let mut payload = Vec::with_capacity(self.value_bytes + 10);
-        while payload.len() < self.value_bytes {
-            state = mix(state);
-            let letters: [u8; 10] = std::array::from_fn(|sextet| LETTERS[(state >> (sextet * 6)) as usize & 63]);
-            payload.extend_from_slice(&letters);
-        }
+        let mut payload = Vec::with_capacity(self.value_bytes + PIECE_BYTES);
+        self.pieces(id, version)
+            .take(self.value_bytes.div_ceil(PIECE_BYTES))
+            .for_each(|piece| payload.extend_from_slice(&piece));
         payload.truncate(self.value_bytes);
         String::from_utf8(payload).expect("the letters are ASCII")
+    }
+
+    /// Compares text with [`Content::payload`], without making that.
+    pub fn is_payload(&self, id: u64, version: u64, text: &str) -> bool {
+        let (mut found, mut pieces) = (text.as_bytes().chunks_exact(PIECE_BYTES), self.pieces(id, version));
+        text.len() == self.value_bytes
+            && found.all(|found| pieces.next().is_some_and(|piece| piece == found))
+            && pieces.next().is_some_and(|piece| piece.starts_with(found.remainder()))
+    }
+
+    fn pieces(&self, id: u64, version: u64) -> impl Iterator<Item = [u8; PIECE_BYTES]> {
+        const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_";
+        let mut state = mix(self.seed ^ mix(id) ^ mix(version).rotate_left(17));
+        std::iter::repeat_with(move || {
+            state = mix(state);
+            std::array::from_fn(|sextet| LETTERS[(state >> (sextet * 6)) as usize & 63])
+        })
     }
 
     /// Columns `a`, `b` and `c` of a fact.
@@ -44,6 +59,19 @@ pub fn mix(value: u64) -> u64 {
 mod tests {
     use super::*;
     use std::collections::HashSet;
+
+    #[test]
+    fn every_letter_of_a_payload_is_checked() {
+        for value_bytes in [0, 7, 20, 23] {
+            let content = Content { seed: 1, value_bytes };
+            let payload = content.payload(5, 3);
+            assert!(content.is_payload(5, 3, &payload) && !content.is_payload(5, 3, &format!("{payload}a")));
+            for at in 0..value_bytes {
+                assert!(!content.is_payload(5, 3, &payload[..at]));
+                assert!(!content.is_payload(5, 3, &format!("{}!{}", &payload[..at], &payload[at + 1..])));
+            }
+        }
+    }
 
     #[test]
     fn payloads_are_repeatable_and_distinct() {

@@ -79,6 +79,8 @@ pub struct Outcomes {
     pub wrong: (u64, Vec<String>),
     pub interrupted: bool,
     pub usage: Usage,
+    /// The cores of an embedded node that ran clients.
+    pub client_cores: usize,
 }
 
 /// A session with a node.
@@ -242,6 +244,7 @@ pub async fn run(
         shared.statistics.begin_measuring();
     }
     let mut clients = local::start(&shared, cores);
+    let client_cores = clients.len();
     for (task, slot) in slots.iter().cycle().take(tasks).enumerate() {
         clients.push(tokio::spawn(client(shared.clone(), task, slot.clone()).map(Ok)));
     }
@@ -271,6 +274,7 @@ pub async fn run(
         wrong,
         interrupted,
         usage: meter.finish().await,
+        client_cores,
     })
 }
 

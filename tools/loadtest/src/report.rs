@@ -77,6 +77,9 @@ pub struct TargetReport {
     /// The options of the measured table; empty if the server did not tell.
     #[serde(default)]
     pub replication: BTreeMap<String, String>,
+    /// The cores of an embedded node that ran clients; 0 if these ran on the tester's threads.
+    #[serde(default)]
+    pub client_cores: usize,
     pub set_up_s: f64,
     pub measured_s: f64,
     pub operations: u64,
@@ -285,6 +288,7 @@ impl TargetReport {
             target: cluster.name(),
             version,
             replication: BTreeMap::new(),
+            client_cores: outcomes.client_cores,
             set_up_s,
             measured_s,
             operations,

@@ -494,7 +494,7 @@ impl Plan {
 
     /// Whether the payload is the one that belongs to the row's version.
     pub fn check_row(&self, row: &Row) -> Result<(), String> {
-        if row.payload == self.content.payload(row.id, row.version) {
+        if self.content.is_payload(row.id, row.version, &row.payload) {
             Ok(())
         } else {
             Err(format!("row {} version {} holds something else than was written", row.id, row.version))

@@ -17,6 +17,8 @@ pub const ITEMS_MAX: usize = 128;
 pub const REQUEST_BYTES_MAX: usize = 256 << 10;
 /// The most bytes of values in a response.
 pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// The room that is made in advance for encoded items.
+const USUAL_REQUEST_BYTES: usize = 1024;
 
 /// Collects the items of one request.
 #[derive(Default)]
@@ -28,14 +30,21 @@ pub struct Packer {
 impl Packer {
     /// Adds an item; false if the batch has no room for it.
     pub fn push(&mut self, key: &Key, value: Option<&Bytes>) -> bool {
-        // The fields of a `BatchItem`. To make one would change the reference counts of another thread's buffers.
-        let [partition, clustering] =
-            [&key.partition_key, &key.clustering_key].map(|key| (!key.is_empty()).then_some(key));
+        self.push_parts([&key.partition_key, &key.clustering_key], value.map(|value| &value[..]))
+    }
+
+    /// The same with a partition key and a clustering key.
+    pub fn push_parts(&mut self, key: [&[u8]; 2], value: Option<&[u8]>) -> bool {
+        // The fields of a `BatchItem`. To make one would copy them.
+        let [partition, clustering] = key.map(|key| (!key.is_empty()).then_some(key));
         let fields =
             || [(1, partition), (2, clustering), (3, value)].into_iter().filter_map(|(tag, field)| Some((tag, field?)));
         let length: usize = fields().map(|(tag, field)| key_len(tag) + delimited_len(field.len())).sum();
         if self.count == ITEMS_MAX || self.encoded.len() + delimited_len(length) > REQUEST_BYTES_MAX {
             return false;
+        }
+        if self.count == 0 {
+            self.encoded.reserve(USUAL_REQUEST_BYTES);
         }
         encode_varint(length as u64, &mut self.encoded);
         for (tag, field) in fields() {
@@ -63,7 +72,8 @@ fn delimited_len(length: usize) -> usize {
 pub fn unpack(request: &Request) -> Result<Option<Vec<BatchItem>>> {
     let Some(Call::GetBatch(batch) | Call::WriteBatch(batch)) = &request.call else { return Ok(None) };
     let invalid = |message: &str, hint: &str| Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint);
-    if has_options(request) {
+    let takes_quorums = request.batch_clock.is_some() && request.is_write();
+    if !request.tx_id.is_empty() || has_options(request) && !takes_quorums {
         return Err(invalid("a batch takes no tx_id and no quorums", "Send each operation as a call of its own."));
     }
     let (mut rest, mut items) = (batch.items.clone(), Vec::new());
@@ -86,15 +96,21 @@ pub fn unpack(request: &Request) -> Result<Option<Vec<BatchItem>>> {
     Ok(Some(items))
 }
 
-/// Whether a request has a field that only single calls take.
+/// Whether a request has a transaction or quorums.
 pub fn has_options(request: &Request) -> bool {
     let Request { tx_id, write_quorum, read_quorum, sloppy, .. } = request;
     !(tx_id.is_empty() && write_quorum.is_empty() && read_quorum.is_empty() && sloppy.is_none())
 }
 
+impl From<Vec<ItemResult>> for BatchResults {
+    fn from(results: Vec<ItemResult>) -> BatchResults {
+        BatchResults { results, operations: Vec::new() }
+    }
+}
+
 /// The body of the response to a batch.
-pub fn encode_results(results: Vec<ItemResult>, map_version: u64) -> Bytes {
-    let result = Some(Outcome::Batch(BatchResults { results }));
+pub fn encode_results(results: BatchResults, map_version: u64) -> Bytes {
+    let result = Some(Outcome::Batch(results));
     Response { session: String::new(), map_version, result }.encode_to_vec().into()
 }
 

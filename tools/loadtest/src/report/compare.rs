@@ -52,6 +52,7 @@ impl Side<'_> {
     fn description(&self) -> BTreeMap<String, String> {
         let (mut all, target) = (self.runs[0].description(), &self.runs[0].targets[self.target]);
         all.extend(target.replication.clone());
+        all.extend((target.client_cores > 0).then(|| ("cores with clients".into(), target.client_cores.to_string())));
         all.insert("server".into(), target.version.clone());
         all.extend(target.usage.servers.iter().map(|it| (format!("node {}", it.node), text::hardware(it))));
         if let [only] = self.curve.points.as_slice() {

@@ -72,9 +72,16 @@ pub fn notes(target: &TargetReport, report: &Report) -> Vec<String> {
 
 /// A client on a core of an embedded node uses only the rows of that core.
 fn idle_cores(target: &TargetReport, report: &Report) -> Option<String> {
-    let (clients, cores) = (report.clients as u64, target.usage.servers.first()?.cores?);
-    let is_local = target.usage.testers.first()?.includes_server && report.workload.tables() == Tables::Rows;
-    (is_local && clients < cores).then(|| format!("only {clients} of {cores} cores had a client: raise --clients"))
+    if !target.target.starts_with("embedded:") || report.workload.tables() != Tables::Rows {
+        return None;
+    }
+    let used = target.client_cores;
+    if used == 0 {
+        return Some("the calls were not shard-local: that needs at least --batch rows on each core".into());
+    }
+    let cores = target.usage.servers.first()?.cores?;
+    let flag = if used < report.clients { "--rows" } else { "--clients" };
+    ((used as u64) < cores).then(|| format!("only {used} of {cores} cores had a client: raise {flag}"))
 }
 
 fn tester_limit(target: &TargetReport) -> Option<String> {

@@ -108,6 +108,7 @@ fn sum(parts: &[Part<'_>]) -> Result<TargetReport, String> {
     let start = parts.iter().map(Part::start).fold(f64::MAX, f64::min);
     let mut all = TargetReport {
         replication: parts[0].target.replication.clone(),
+        client_cores: parts[0].target.client_cores,
         version: parts[0].target.version.clone(),
         measured_s: parts.iter().map(Part::end).fold(start, f64::max) - start,
         latencies: latencies(parts)?,

@@ -165,3 +165,16 @@ fn only_replication_that_is_known_to_differ_is_a_difference() {
         assert_eq!(notes.contains("replication"), differs, "{flags} {mode:?}: {notes}");
     }
 }
+
+#[test]
+fn a_report_says_where_embedded_clients_ran() {
+    let notes = |flags: &str, client_cores: usize| {
+        let mut target = TargetReport { target: "embedded:node".into(), client_cores, ..reads(10, 1) };
+        target.usage.servers = vec![crate::usage::Server { cores: Some(2), ..Default::default() }];
+        report(flags, target).notes.concat()
+    };
+    assert!(notes("-c 1", 0).contains("not shard-local"));
+    assert!(notes("-c 1", 1).contains("1 of 2 cores had a client: raise --clients"));
+    assert!(notes("-c 4", 1).contains("1 of 2 cores had a client: raise --rows"));
+    assert!(!notes("-c 4", 2).contains("client"));
+}

@@ -112,7 +112,7 @@ impl Session {
                 let keys: Vec<String> = ids.iter().copied().map(records::key).collect();
                 let mut rows = Vec::with_capacity(ids.len());
                 for (value, id) in self.client.get_many(keys).await.into_iter().zip(ids) {
-                    rows.extend(value.map_err(failure)?.map(|value| records::row(*id, &value)).transpose()?);
+                    rows.extend(value.map_err(failure)?.map(|value| records::into_row(*id, value)).transpose()?);
                 }
                 Ok(Answer::Rows(rows))
             }
@@ -128,14 +128,16 @@ impl Session {
             }
             _ => {
                 let plan = self.plan.clone();
-                statements::execute(self, &plan, operation).await
+                Box::pin(statements::execute(self, &plan, operation)).await
             }
         }
     }
 
     async fn get(&self, id: u64) -> Result<Option<Row>, Failure> {
-        let decode = if self.plan.has_crdts() { records::counter } else { records::row };
-        self.client.get(records::key(id)).await.map_err(failure)?.map(|value| decode(id, &value)).transpose()
+        let decode = |value: Vec<u8>| {
+            if self.plan.has_crdts() { records::counter(id, &value) } else { records::into_row(id, value) }
+        };
+        self.client.get(records::key(id)).await.map_err(failure)?.map(decode).transpose()
     }
 
     async fn put(&self, id: u64, version: u64) -> Result<Answer, Failure> {

@@ -33,7 +33,17 @@ pub fn creation(table: &str, key: &str, value: &str) -> String {
 
 /// Keys sort as their numbers do, and need no escaping in SQL or in a URL.
 pub fn key(id: u64) -> String {
-    if id < ROWS_MAX { format!("{KEY_PREFIX}{id:012}") } else { format!("{KEY_PREFIX}x{id:019}") }
+    if id >= ROWS_MAX {
+        return format!("{KEY_PREFIX}x{id:019}");
+    }
+    // `format!` would pad letter by letter, and allocate twice.
+    let (mut digits, mut rest) = ([b'0'; 20], id);
+    let mut start = digits.len();
+    while rest > 0 {
+        start -= 1;
+        (digits[start], rest) = (b'0' + (rest % 10) as u8, rest / 10);
+    }
+    [KEY_PREFIX, str::from_utf8(&digits[start.min(digits.len() - 12)..]).expect("digits are ASCII")].concat()
 }
 
 /// The reverse of [`key`].
@@ -49,8 +59,16 @@ pub fn value(content: &Content, id: u64, version: u64) -> String {
 
 /// The reverse of [`value`].
 pub fn row(id: u64, value: &[u8]) -> Result<Row, Failure> {
-    let (version, payload) = str::from_utf8(value).ok().and_then(|text| text.split_once(':')).ok_or_else(foreign)?;
-    Ok(Row { id, version: version.parse().map_err(|_| foreign())?, payload: payload.into() })
+    into_row(id, value.to_vec())
+}
+
+/// The same without another copy.
+pub fn into_row(id: u64, value: Vec<u8>) -> Result<Row, Failure> {
+    let mut payload = String::from_utf8(value).map_err(|_| foreign())?;
+    let colon = payload.bytes().position(|byte| byte == b':').ok_or_else(foreign)?;
+    let version = payload[..colon].parse().map_err(|_| foreign())?;
+    payload.drain(..=colon);
+    Ok(Row { id, version, payload })
 }
 
 /// A counter from its count in decimal.
@@ -94,6 +112,7 @@ mod tests {
         assert!(scanned(&bytea("other"), &bytea("1:a")).is_err() && scanned(&bytea(&key(7)), &bytea("a")).is_err());
         let ids = [9, 10, ROWS_MAX - 1, ROWS_MAX, 9 << 40, 10 << 40];
         assert!(ids.map(key).is_sorted());
+        assert!([0, 10, ROWS_MAX - 1].into_iter().all(|id| key(id) == format!("loadtest-{id:012}")));
         assert_eq!(ids.map(|it| id(key(it).as_bytes()).unwrap()), ids);
     }
 }
