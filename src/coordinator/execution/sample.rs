@@ -74,10 +74,10 @@ pub async fn sample_table(
     let mut query = execution.query(&Node::Gather(gather), context)?;
     let (cancel, core): (_, Rc<Core>) = (execution.connection.cancel.clone(), execution.connection.core.clone());
     while let Some(batch) = cancel.race(query.next(&core)).await? {
-        sample.merge(&batch)?;
+        core.shard.env().run_preemptible(|| sample.merge(&batch)).await?;
     }
     let ids = columns_of_table.iter().map(|column| column.id);
-    let (rows, found) = sample.finish();
+    let (rows, found) = cancel.race(core.shard.env().run_preemptible(|| Ok(sample.finish()))).await?;
     Ok(TableSample { table: table.clone(), whole: columns.is_empty(), rows, columns: ids.zip(found).collect() })
 }
 

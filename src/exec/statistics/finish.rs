@@ -1,7 +1,10 @@
 //! From a sample to statistics.
 
-use super::sample::{Sample, Seen};
-use crate::{base::types::DataType, catalog::ColumnStatistics};
+use super::sample::{Sample, Seen, VALUE_UNITS};
+use crate::{
+    base::{fiber, types::DataType},
+    catalog::ColumnStatistics,
+};
 
 /// Most common values that are kept of a column, and ranges of its histogram; PostgreSQL's default target.
 const TARGET: usize = 100;
@@ -11,6 +14,8 @@ const TABLE_TARGET: usize = 10_000;
 const COMMON_FACTOR: f64 = 1.25;
 /// A column with this part of its values different, by a sketch that errs a little, is taken as unique.
 const UNIQUE_FRACTION: f64 = 0.95;
+/// The work of comparing two values, for [`fiber::charge`].
+const COMPARISON_UNITS: usize = 15;
 
 impl Sample {
     /// Rows that the cores have seen, and the statistics of each column.
@@ -18,6 +23,7 @@ impl Sample {
         let Sample { types, columns, mut kept, rows, .. } = self;
         let mut values: Vec<Vec<Option<&[u8]>>> = vec![Vec::new(); types.len()];
         for (_, row) in kept.rows() {
+            fiber::charge(VALUE_UNITS * types.len());
             row.zip(&mut values).for_each(|(part, column)| column.push(part));
         }
         let target = TARGET.min(TABLE_TARGET / types.len().max(1));
@@ -69,9 +75,13 @@ fn width(data_type: DataType, seen: &Seen, present: f64) -> f64 {
 fn counted<'a>(values: impl Iterator<Item = &'a [u8]>) -> Vec<Counted<'a>> {
     // The values are scattered over the sample. With their first bytes at hand, few comparisons have to fetch them.
     let head = |value: &[u8]| u64::from_be_bytes(std::array::from_fn(|at| value.get(at).copied().unwrap_or(0)));
-    let mut values = Vec::from_iter(values.map(|value| (head(value), value)));
-    values.sort_unstable();
-    values.chunk_by(|one, other| one == other).map(|equal| (equal[0].1, equal.len())).collect()
+    let mut values = Vec::from_iter(values.inspect(|_| fiber::charge(VALUE_UNITS)).map(|value| (head(value), value)));
+    let compare = |one: &(u64, &[u8]), other: &(u64, &[u8])| {
+        fiber::charge(COMPARISON_UNITS);
+        one.cmp(other)
+    };
+    values.sort_unstable_by(compare);
+    values.chunk_by(|one, other| compare(one, other).is_eq()).map(|equal| (equal[0].1, equal.len())).collect()
 }
 
 /// The most common values, and the others in order. When everything was seen and fits, all values are common.

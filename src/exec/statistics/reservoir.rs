@@ -3,7 +3,11 @@
 //! Most rows that enter are displaced later, so entering must be cheap. The rows lie in one buffer in the order of their arrival, and
 //! the surplus is removed in one pass whenever it has grown to half the sample.
 
-use crate::base::limits::{SAMPLE_BYTES_MAX, SAMPLE_ROWS};
+use super::sample::VALUE_UNITS;
+use crate::base::{
+    fiber,
+    limits::{SAMPLE_BYTES_MAX, SAMPLE_ROWS},
+};
 
 /// Longer key bytes of a value are counted, but no candidates for the most common values or the histogram, as in
 /// PostgreSQL: they cost much and are nearly always unique.
@@ -51,6 +55,7 @@ impl Reservoir {
 
     /// Ends the row whose values have been added.
     pub fn end_row(&mut self, priority: u64) {
+        fiber::charge(2 * VALUE_UNITS * self.columns);
         self.rows.push((priority, self.values.len()));
         if self.bytes() > SAMPLE_BYTES_MAX && self.rows.len() > 1 {
             self.rows_max = self.rows_max.min(self.rows.len() / 2);
@@ -77,6 +82,7 @@ impl Reservoir {
                 return false;
             }
             let length = row.len();
+            fiber::charge(VALUE_UNITS + length / 8);
             values.copy_within(row, kept_end);
             kept_end += length;
             *end = kept_end;

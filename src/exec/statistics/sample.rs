@@ -10,7 +10,7 @@ use super::{Sketch, reservoir::Reservoir};
 use crate::{
     base::{
         batch::Batch,
-        hash, key,
+        fiber, hash, key,
         limits::BATCH_ROWS,
         types::{DataType, TypeKind},
         value::Value,
@@ -20,6 +20,8 @@ use crate::{
 
 /// Columns before those of the table: the priority and the number of rows seen.
 const LEADING_COLUMNS: usize = 2;
+/// The work of encoding, hashing or copying a short value, for [`fiber::charge`].
+pub(super) const VALUE_UNITS: usize = 40;
 
 /// See the module.
 pub struct Sample {
@@ -76,6 +78,7 @@ impl Sample {
                 }
                 self.scratch.clear();
                 key::encode_column_value(column, row, *data_type, false, false, &mut self.scratch);
+                fiber::charge(VALUE_UNITS + self.scratch.len());
                 let hash = hash::bytes(&self.scratch);
                 seen.bytes += self.scratch.len() as u64;
                 seen.sketch.add(hash);
@@ -156,6 +159,7 @@ impl Iterator for SampleBatches {
         let sample = self.sample.as_mut()?;
         let mut batch = Batch::new(Sample::batch_types(sample.types.len()));
         for (priority, values) in sample.kept.rows_from(self.rows).take(BATCH_ROWS) {
+            fiber::charge(VALUE_UNITS * batch.columns.len());
             let values = values.map(|value| value.map_or(Value::Null, Value::bytea));
             batch.push_row([Value::Int8(priority as i64), Value::Null].into_iter().chain(values));
         }

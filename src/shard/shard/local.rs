@@ -74,8 +74,9 @@ impl Shard {
     /// Writes values and removes keys (`None`), all or nothing. All keys must be this core's; of two changes of one key the
     /// last counts.
     pub async fn local_batch<'a>(&self, changes: impl IntoIterator<Item = Change<'a>>) -> Result<()> {
-        let changes = Vec::from_iter(changes);
-        records::write_here(self.kv(), &changes).await?;
+        let mut collected = records::OneOrMany::of(changes.into_iter());
+        let changes = collected.as_mut_slice();
+        records::write_here(self.kv(), changes).await?;
         changes.iter().for_each(|(key, _)| self.count_local(key));
         Ok(())
     }

@@ -28,6 +28,7 @@ impl Upkeep {
     pub async fn tick(&mut self, tablets: &TabletSet) -> Vec<Transactions> {
         let (env, own) = (tablets.env(), tablets.own());
         own.snapshots().park();
+        own.lsm().memory().tick();
         let due = tablets.raft().map(|replicas| replicas.due(&mut self.turn)).unwrap_or_default();
         let replicated = due.iter().filter_map(|replica| replica.lsm()).map(|lsm| lsm.backlog());
         let backlog = replicated.fold(own.lsm().backlog(), Backlog::max);

@@ -25,6 +25,7 @@ pub use read::get_at_once;
 pub use read::{get, get_here, get_many};
 pub use scan::open_scan;
 pub use scan::{first_here, scan_here};
+pub(crate) use write::OneOrMany;
 pub use write::{
     Change, Scope, check_value, replace_range_here, try_write, writable_layout, write_here, write_unsynced_here,
 };

@@ -22,6 +22,31 @@ use std::rc::Rc;
 /// A key with its new value; `None` removes it.
 pub type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
+/// The changes of a batch. Most batches have one, which needs no allocation.
+pub enum OneOrMany<T> {
+    One(T),
+    Many(Vec<T>),
+}
+
+impl<T> OneOrMany<T> {
+    /// Collects them.
+    #[inline]
+    pub fn of(mut items: impl Iterator<Item = T>) -> OneOrMany<T> {
+        let Some(first) = items.next() else { return OneOrMany::Many(Vec::new()) };
+        let Some(second) = items.next() else { return OneOrMany::One(first) };
+        OneOrMany::Many([first, second].into_iter().chain(items).collect())
+    }
+
+    /// All, in their order.
+    #[inline]
+    pub fn as_mut_slice(&mut self) -> &mut [T] {
+        match self {
+            OneOrMany::One(one) => std::slice::from_mut(one),
+            OneOrMany::Many(many) => many,
+        }
+    }
+}
+
 /// The tablets that a batch may write to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
@@ -42,14 +67,26 @@ pub async fn write_here(kv: &Kv, changes: &[Change<'_>]) -> Result<()> {
 
 /// One attempt at the same, for a layout that [is plain](RecordLayout::is_plain).
 pub async fn try_write(kv: &Kv, layout: &RecordLayout, changes: &[Change<'_>], scope: Scope) -> Result<()> {
-    let mut by_tablet = encode(kv, layout, changes, scope)?;
-    if layout.is_multi() {
-        return boxed(super::multi::write(kv, layout, by_tablet)).await;
-    }
-    if by_tablet.len() > 1 {
-        return boxed(commit_across(kv, layout, by_tablet)).await;
-    }
-    let Some((id, writes)) = by_tablet.pop() else { return Ok(()) };
+    let (id, writes) = if let [(key, value)] = changes
+        && !layout.is_multi()
+    {
+        check_value(kv, *value)?;
+        let (id, write) = layout.write(key, *value)?;
+        if scope == Scope::ThisCore {
+            led_here(kv, id, "key")?;
+        }
+        (id, vec![write])
+    } else {
+        let mut by_tablet = encode(kv, layout, changes, scope)?;
+        if layout.is_multi() {
+            return boxed(super::multi::write(kv, layout, by_tablet)).await;
+        }
+        if by_tablet.len() > 1 {
+            return boxed(commit_across(kv, layout, by_tablet)).await;
+        }
+        let Some(only) = by_tablet.pop() else { return Ok(()) };
+        only
+    };
     let Some(tablet) = kv.router().tablets().get(id) else {
         return boxed(commit_elsewhere(kv, layout, id, writes)).await;
     };
@@ -94,9 +131,10 @@ async fn commit_across(kv: &Kv, layout: &RecordLayout, by_tablet: Vec<(TabletId,
 /// The same for keys of this core, without waiting for the device where that is possible: for one unreplicated tablet, when
 /// nothing is in the way.
 pub async fn write_unsynced_here(kv: &Kv, changes: impl Iterator<Item = Change<'_>>) -> Result<()> {
-    let mut changes: Vec<EncodedChange<'_>> = changes.map(|change| EncodedChange { change, ends: [0; 3] }).collect();
+    let mut collected = OneOrMany::of(changes.map(|change| EncodedChange { change, ends: [0; 3] }));
+    let changes = collected.as_mut_slice();
     let mut encoded = kv.record_cache().encoded.take();
-    let written = try_write_unsynced(kv, &mut changes, &mut encoded).await;
+    let written = try_write_unsynced(kv, changes, &mut encoded).await;
     encoded.clear();
     kv.record_cache().encoded.set(encoded);
     match written {

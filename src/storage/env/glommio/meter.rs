@@ -51,6 +51,11 @@ impl Meter {
         self.busy[class.index()].update(|busy| busy + time);
     }
 
+    /// The work that has been charged to a class.
+    pub(super) fn busy(&self, class: TaskClass) -> Duration {
+        Duration::from_nanos(self.busy[class.index()].get())
+    }
+
     pub(super) fn usage(&self, queued_tasks: usize) -> CoreUsage {
         let busy = self.busy.each_ref().map(|busy| Duration::from_nanos(busy.get()));
         CoreUsage { busy, queued_tasks, stalls: self.stalls.get() }

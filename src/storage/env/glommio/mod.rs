@@ -28,6 +28,7 @@ mod network;
 mod outbox;
 mod polling;
 mod pool;
+mod precedence;
 mod pump;
 mod quic;
 mod ring;

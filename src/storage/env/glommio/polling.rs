@@ -59,6 +59,19 @@ impl Polling {
         true
     }
 
+    /// Yields once, unless a busy program shares the processor. Returns how long that took.
+    pub(super) fn offer_cpu(&mut self, began: Instant, yield_cpu: impl FnOnce() -> Instant) -> Duration {
+        if self.paused_until.is_some_and(|end| began < end) {
+            return Duration::ZERO;
+        }
+        self.waits_since_pause = self.waits_since_pause.saturating_add(1);
+        let now = yield_cpu();
+        if now - began > SLOW_YIELD {
+            self.pause(now, now - began);
+        }
+        now - began
+    }
+
     fn pause(&mut self, now: Instant, lost: Duration) {
         let recurs = std::mem::take(&mut self.waits_since_pause) < WAITS_BETWEEN_PAUSES_MIN;
         let at_least = if recurs { self.last_pause * 2 } else { Duration::ZERO };
@@ -109,6 +122,19 @@ mod tests {
         assert_eq!(run(&mut polling, &clock, &[50; 100], 1), (92, 8));
         assert_eq!(run(&mut polling, &clock, &[300; 100], 1), (3, 100));
         assert_eq!(run(&mut polling, &clock, &[50, 50, 50, 300].repeat(25), 1), (0, 100));
+    }
+
+    #[test]
+    fn background_work_yields_to_clients_and_rarely_to_a_busy_program() {
+        for (yield_takes, expected) in [(50, 20_000), (3000, 6)] {
+            let (mut polling, mut now, mut yields) = (Polling::default(), Instant::now(), 0);
+            for _ in 0..20_000 {
+                let lost = polling.offer_cpu(now, || now + Duration::from_micros(yield_takes));
+                yields += u32::from(!lost.is_zero());
+                now += lost + Duration::from_micros(100);
+            }
+            assert_eq!(yields, expected);
+        }
     }
 
     #[test]

@@ -58,7 +58,25 @@ impl Network {
                 self.turn(began).await;
             } else if self.runnable.any() {
                 self.runnable.give_way().await;
+                self.offer_cpu();
             }
+        }
+    }
+
+    /// Between two slices of background work, lets a thread run that waits for this CPU. The kernel would leave a client that has
+    /// its reply, or the worker that completes a log write, waiting until its next tick.
+    fn offer_cpu(&self) {
+        let runnable = &self.runnable;
+        if let Some(polling) = &self.polling
+            && runnable.precedence.has_slack()
+            && runnable.any()
+            && !runnable.any_urgent()
+            && !self.has_output()
+        {
+            runnable.meter.note_wait(polling.borrow_mut().offer_cpu(Instant::now(), || {
+                std::thread::yield_now();
+                Instant::now()
+            }));
         }
     }
 

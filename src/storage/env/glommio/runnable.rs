@@ -2,14 +2,15 @@
 //!
 //! The pump ([`super::pump`]) polls the tasks of statements and of the log itself, so a core that only serves clients never enters
 //! the [`Scheduler`]. Any other class that can run gets a worker: a task in the scheduler's queue of that class, which polls the
-//! class's tasks until none is ready. The scheduler divides the core between the pump and the workers by their shares.
+//! class's tasks until none is ready. The scheduler divides the core between the pump and the workers by their shares, except
+//! where statements have [`Precedence`].
 //!
 //! A task's waker is a [`Mark`]. On another thread it goes to the core's [`Doorbell`]. A task is cancelled by a flag and a wake.
 //!
 //! Invariants: a task is queued once, from its start or a wake until it is polled. A class with a worker has a queued task, so the
 //! pump never sleeps beside a worker. Only the core's thread uses a mark's flags; they are atomics because wakers must be `Sync`.
 
-use super::{clock::Clock, doorbell::Doorbell, meter::Meter, scheduler::Scheduler};
+use super::{clock::Clock, doorbell::Doorbell, meter::Meter, precedence::Precedence, scheduler::Scheduler};
 use crate::env::{TaskClass, usage::CoreUsage};
 use futures_lite::future::{self, BoxedLocal};
 use slab::Slab;
@@ -74,6 +75,7 @@ fn is_ready(classes: Classes) -> bool {
 pub(super) struct Runnable {
     pub(super) scheduler: Scheduler,
     pub(super) meter: Meter,
+    pub(super) precedence: Precedence,
     clock: Rc<Clock>,
     doorbell: Arc<Doorbell>,
     tasks: RefCell<Slab<Slot>>,
@@ -81,6 +83,8 @@ pub(super) struct Runnable {
     is_ending: Cell<bool>,
     /// The classes that have a worker.
     workers: Cell<Classes>,
+    /// Those whose worker has run since the pump last yielded.
+    have_run: Cell<Classes>,
     /// Workers end without polling a task.
     is_paused: Cell<bool>,
     /// Goes up whenever a task is polled.
@@ -160,11 +164,13 @@ impl Runnable {
         Rc::new(Runnable {
             scheduler,
             meter: Meter::starting_at(clock.last()),
+            precedence: Precedence::default(),
             clock: clock.clone(),
             doorbell: doorbell.clone(),
             tasks: RefCell::default(),
             is_ending: Cell::new(false),
             workers: Cell::new(0),
+            have_run: Cell::new(0),
             is_paused: Cell::new(false),
             steps: Cell::new(0),
             waiter: Cell::new(None),
@@ -276,7 +282,7 @@ impl Runnable {
             self.run(TaskClass::Log, STEPS_PER_CHOICE);
             if READY.get() == only(TaskClass::Replication) && self.workers.get() == 0 {
                 self.run(TaskClass::Replication, STEPS_PER_CHOICE);
-            } else if is_ready(!OF_PUMP) {
+            } else if is_ready(!OF_PUMP) && !self.defers_workers(before) {
                 self.yield_to_workers(before).await;
             }
             if left == 0 {
@@ -285,7 +291,25 @@ impl Runnable {
         }
     }
 
+    /// Whether the pump, which has run statements since `steps_before`, goes on to their replies before background work runs.
+    #[inline(never)]
+    fn defers_workers(&self, steps_before: u64) -> bool {
+        if !is_ready(!URGENT) {
+            return false;
+        }
+        self.charge();
+        let (now, urgent) = (self.clock.last(), TaskClass::ALL.into_iter().filter(|class| only(*class) & URGENT != 0));
+        self.precedence.note_load(now, urgent.map(|class| self.meter.busy(class)).sum());
+        // The scheduler makes up for the wait only to a class that has a worker already.
+        let keeps_shares = !is_ready(!OF_PUMP & !self.workers.get());
+        self.steps.get() != steps_before
+            && !is_ready(only(TaskClass::Replication))
+            && (keeps_shares || self.precedence.has_slack())
+            && self.precedence.defers(now)
+    }
+
     async fn yield_to_workers(self: &Rc<Runnable>, steps_before: u64) {
+        self.have_run.set(0);
         if self.workers.get() == 0 {
             // The scheduler charges the pump for all the time since its last yield, sleep included. A worker that is started
             // before that would have as much credit.
@@ -322,6 +346,14 @@ impl Runnable {
 
     async fn work(self: Rc<Runnable>, class: TaskClass) {
         while !self.is_paused.get() {
+            if only(class) & URGENT == 0 {
+                // To end is to give up the credit for further slices: the pump looks for requests, and starts a new worker.
+                if self.precedence.has_slack() && self.have_run.get() & only(class) != 0 {
+                    break;
+                }
+                self.have_run.update(|classes| classes | only(class));
+                self.precedence.end_deferral();
+            }
             self.run(class, STEPS_PER_CHOICE);
             if let Some(pump) = self.waiter.take() {
                 pump.wake();

@@ -36,6 +36,8 @@ const GATHER_MAX: Duration = Duration::from_micros(200);
 pub(super) struct Alone {
     idle_in_a_row: u32,
     own_left: u32,
+    /// How often its own writes have held up a request since a whole series of them last held up none.
+    intrusions: u32,
     /// How long the last write took, if the core had other work meanwhile.
     busy_for: Option<Duration>,
 }
@@ -45,26 +47,32 @@ impl Alone {
     const IDLE_MIN: u32 = 4;
     /// Writes that it then does by itself: few enough that whoever comes and is not noticed is held up for a moment only.
     const OWN_MAX: u32 = 28;
+    /// Each intrusion doubles the idle writes that it takes. Sparse reads leave a few idle by chance, and would meet every slow sync.
+    const DOUBLINGS_MAX: u32 = 4;
 
     /// Whether the core should do a write of so many bytes by itself.
     fn writes_itself(&mut self, bytes: usize) -> bool {
         let writes = bytes <= OWN_BYTES_MAX && self.own_left > 0;
         self.own_left -= u32::from(writes);
+        if writes && self.own_left == 0 {
+            self.intrusions = 0;
+        }
         writes
     }
 
     /// A write that was handed over has ended. Was the core idle?
     fn note_idle(&mut self, was_idle: bool) {
         self.idle_in_a_row = if was_idle { self.idle_in_a_row + 1 } else { 0 };
-        if self.idle_in_a_row >= Alone::IDLE_MIN {
+        if self.idle_in_a_row >= Alone::IDLE_MIN << self.intrusions {
             // If these hold up no other client, one more idle write confirms that the writer is still alone.
-            *self = Alone { idle_in_a_row: Alone::IDLE_MIN - 1, own_left: Alone::OWN_MAX, busy_for: None };
+            *self = Alone { idle_in_a_row: Alone::IDLE_MIN - 1, own_left: Alone::OWN_MAX, busy_for: None, ..*self };
         }
     }
 
-    /// Somebody had to wait for a write that the core did by itself, or would have had to.
-    fn note_others(&mut self) {
-        *self = Alone::default();
+    /// A request has waited for a write that the core did by itself, or the write was slow.
+    fn note_others(&mut self, has_waited: bool) {
+        let intrusions = (self.intrusions + u32::from(has_waited)).min(Alone::DOUBLINGS_MAX);
+        *self = Alone { intrusions, ..Alone::default() };
     }
 }
 
@@ -90,8 +98,9 @@ impl Network {
             let waited = begun.elapsed();
             // The core blocks only because it has nothing else to do.
             self.runnable.meter.note_wait(waited);
-            if self.look() || waited > SLOW {
-                self.alone.borrow_mut().note_others();
+            let has_waited = self.look();
+            if has_waited || waited > SLOW {
+                self.alone.borrow_mut().note_others(has_waited);
             }
             // A single writer waits for the device, and gains nothing from a core that polls.
             if let Some(polling) = &self.polling {
@@ -164,6 +173,25 @@ mod tests {
     }
 
     #[test]
+    fn sparse_reads_soon_end_blocking_writes_and_a_single_writer_gets_them_back() {
+        let mut alone = Alone::default();
+        let mut own_writes = |writes_per_read: u32| {
+            let is_own = |write: &u32| {
+                let (is_own, meets_read) = (alone.writes_itself(4096), write.is_multiple_of(writes_per_read));
+                if !is_own {
+                    alone.note_idle(!meets_read);
+                } else if meets_read {
+                    alone.note_others(true);
+                }
+                is_own
+            };
+            (1..=1000).filter(is_own).count()
+        };
+        assert_eq!(own_writes(10), 8);
+        assert!(own_writes(u32::MAX) > 900);
+    }
+
+    #[test]
     fn a_core_writes_itself_while_it_is_idle_and_nobody_comes() {
         let mut alone = Alone::default();
         assert!(!alone.writes_itself(4096));
@@ -176,7 +204,7 @@ mod tests {
         assert!(!alone.writes_itself(4096), "it looks again");
         alone.note_idle(true);
         assert!(alone.writes_itself(4096));
-        alone.note_others();
+        alone.note_others(false);
         (0..3).for_each(|_| alone.note_idle(true));
         assert!(!alone.writes_itself(4096));
     }

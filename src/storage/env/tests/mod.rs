@@ -487,6 +487,28 @@ fn a_core_does_not_sleep_while_long_work_gives_way() {
 }
 
 #[test]
+fn background_work_and_a_statement_that_never_wait_both_advance() {
+    glommio::block_on(|env| async move {
+        const CLASSES: [TaskClass; 3] = [TaskClass::Query, TaskClass::Flush, TaskClass::Compaction];
+        let steps = std::rc::Rc::new(CLASSES.map(|_| std::cell::Cell::new(0_u64)));
+        // The core begins with slack, and loses it.
+        env.sleep(Duration::from_millis(50)).await;
+        let tasks = [0, 1, 2].map(|number| {
+            let (own, steps) = (env.clone(), steps.clone());
+            env.spawn(CLASSES[number], async move {
+                while steps.iter().any(|count| count.get() < 100_000) {
+                    steps[number].update(|count| count + 1);
+                    own.yield_if_needed().await;
+                }
+            })
+        });
+        for task in tasks {
+            assert_eq!(task.await, Some(()));
+        }
+    });
+}
+
+#[test]
 fn stages_come_in_their_order_beside_tasks_that_never_wait() {
     let order = glommio::block_on(|env| async move {
         let order = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));

@@ -5,12 +5,16 @@
 //!
 //! Invariants: a chunk's memory neither moves nor is freed before the arena; bytes below `used` are never written again.
 
+use super::memory::Recycler;
 use std::cell::{Cell, UnsafeCell};
 use std::num::NonZeroU32;
+use std::rc::Rc;
 
 /// The first chunk is small, so that an idle tree costs little; later ones double up to the largest.
 const CHUNK_BYTES_MIN: usize = 16 << 10;
-const CHUNK_BYTES_MAX: usize = 1 << 20;
+pub(super) const CHUNK_BYTES_MAX: usize = 1 << 20;
+
+pub(super) type ChunkMemory = Box<[UnsafeCell<u8>]>;
 
 /// Where bytes lie: the chunk's number, counted from 1, and the offset in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,10 +43,19 @@ impl Mark {
 pub struct Arena {
     chunks: UnsafeCell<Vec<Chunk>>,
     reserved_bytes: Cell<usize>,
+    recycler: Option<Rc<Recycler>>,
+}
+
+impl Drop for Arena {
+    fn drop(&mut self) {
+        if let Some(recycler) = &self.recycler {
+            recycler.keep_chunks(self.chunks.get_mut().drain(..).map(|chunk| chunk.memory));
+        }
+    }
 }
 
 struct Chunk {
-    memory: Box<[UnsafeCell<u8>]>,
+    memory: ChunkMemory,
     used: usize,
 }
 
@@ -70,6 +83,10 @@ impl Place {
 }
 
 impl Arena {
+    pub(super) fn recycling(recycler: &Rc<Recycler>) -> Arena {
+        Arena { chunks: UnsafeCell::default(), reserved_bytes: Cell::new(0), recycler: Some(recycler.clone()) }
+    }
+
     /// Copies the parts in, one after the other.
     pub fn push(&self, parts: &[&[u8]]) -> Place {
         let len = parts.iter().map(|part| part.len()).sum::<usize>();
@@ -79,7 +96,8 @@ impl Arena {
         if chunks.last().is_none_or(|chunk| chunk.memory.len() - chunk.used < len) {
             let grown = CHUNK_BYTES_MIN << chunks.len().min(6);
             let bytes = grown.min(CHUNK_BYTES_MAX).max(len);
-            chunks.push(Chunk { memory: zeroed(bytes), used: 0 });
+            let recycled = self.recycler.as_ref().and_then(|recycler| recycler.chunk(bytes));
+            chunks.push(Chunk { memory: recycled.unwrap_or_else(|| zeroed(bytes)), used: 0 });
             self.reserved_bytes.set(self.reserved_bytes.get() + bytes);
         }
         let number = NonZeroU32::MIN.saturating_add(chunks.len() as u32 - 1);

@@ -123,7 +123,7 @@ impl Engine {
         store.tables_changed(version.newest());
         let long = Rc::<LongColumns>::default();
         long.note_tables(&version);
-        let active = Rc::new(Memtable::new(options.memtable_bytes.min(store.memory.even_memtable_bytes())));
+        let active = store.memory.memtable(options.memtable_bytes.min(store.memory.even_memtable_bytes()));
         let snapshot = Rc::new(Snapshot::new(active, Vec::new(), Rc::new(version)));
         Engine {
             env: env.clone(),
@@ -377,7 +377,7 @@ impl Engine {
         let expected_bytes = self.store.memory.even_memtable_bytes().max(2 * memtable.bytes());
         let sealed = Sealed { memtable, position, attachment: Rc::new(attachment) };
         let sealed = std::iter::once(sealed).chain(snapshot.sealed.iter().cloned()).collect();
-        let active = Rc::new(Memtable::new(self.options.memtable_bytes.min(expected_bytes)));
+        let active = self.store.memory.memtable(self.options.memtable_bytes.min(expected_bytes));
         self.install(Snapshot::new(active, sealed, snapshot.version.clone()));
         self.flush_wanted.set();
     }

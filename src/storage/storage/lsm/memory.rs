@@ -6,7 +6,11 @@
 //!
 //! Invariant: `usage` is the sum of the [`Account`]s of the open trees.
 
-use super::{cache::Cache, engine::Engine, options::Options, spare::Spare, throttle};
+mod recycler;
+
+pub(super) use recycler::Recycler;
+
+use super::{cache::Cache, engine::Engine, memtable::Memtable, options::Options, spare::Spare, throttle};
 use crate::{
     base::{ids::StorageId, sqlstate::SqlState},
     error::{Error, Result},
@@ -21,6 +25,8 @@ use std::{
 
 /// Scans may read this far ahead in total even without a cache.
 const AHEAD_BYTES_MIN: usize = 1 << 20;
+/// A core with smaller memtables has no memory to spare for a [`Recycler`].
+const RECYCLED_MEMTABLE_BYTES_MIN: usize = 24 << 20;
 
 const RESIDENT_HINT: &str = "Delete rows and run VACUUM, use the default engine, or give the node more --memory.";
 
@@ -47,6 +53,7 @@ pub struct ReadCounts {
 pub struct SharedMemory {
     pub(super) cache: Cache,
     pub(super) spare: Rc<Spare>,
+    recycler: Rc<Recycler>,
     /// Blocks that readers fetched ahead and hold.
     pub(super) ahead_bytes: Cell<usize>,
     cache_bytes: usize,
@@ -68,6 +75,7 @@ impl SharedMemory {
         Rc::new(SharedMemory {
             cache: Cache::new(options.cache_bytes),
             spare: Rc::default(),
+            recycler: Rc::new(Recycler::new(options.memtable_bytes)),
             ahead_bytes: Cell::new(0),
             cache_bytes: options.cache_bytes,
             memtable_bytes: options.memtable_bytes,
@@ -81,6 +89,17 @@ impl SharedMemory {
             next_tree: Cell::new(0),
             reads: ReadCounts::default(),
         })
+    }
+
+    /// An empty memtable that is expected to grow to so many bytes.
+    pub(super) fn memtable(&self, bytes: usize) -> Rc<Memtable> {
+        let recycles = self.memtable_bytes >= RECYCLED_MEMTABLE_BYTES_MIN;
+        Rc::new(if recycles { Memtable::recycling(bytes, &self.recycler) } else { Memtable::new(bytes) })
+    }
+
+    /// To be called twice a second. Frees the memory of flushed memtables once writes have stopped for a minute.
+    pub fn tick(&self) {
+        self.recycler.tick();
     }
 
     /// What the cursors of all trees have done.
@@ -288,6 +307,9 @@ impl Account {
             sealed: all.sealed + usage.sealed - before.sealed,
             resident: all.resident + usage.resident - before.resident,
         });
+        // Bulk loads, long values and small memtables grow without taking recycled memory.
+        let memory = &self.memory;
+        memory.recycler.shrink_to(memory.memtable_bytes.saturating_mul(2).saturating_sub(memory.unflushed_bytes()));
     }
 }
 

@@ -12,6 +12,7 @@
 use super::arena::{Arena, Mark, Place};
 use super::deleted::DeletedRange;
 use super::ingest::Sstable;
+use super::memory::Recycler;
 use super::retention::{Provisional, View};
 use super::shortcuts::{Shortcut, Shortcuts};
 use super::table::filter;
@@ -95,6 +96,12 @@ impl Memtable {
         Memtable { filter_bytes: bytes_max / FILTER_SHARE, ..Memtable::default() }
     }
 
+    /// The same in the memory of earlier memtables.
+    pub(super) fn recycling(bytes_max: usize, recycler: &Rc<Recycler>) -> Memtable {
+        let (arena, tree) = (Arena::recycling(recycler), RefCell::new(Tree::recycling(recycler)));
+        Memtable { arena, tree, ..Memtable::new(bytes_max) }
+    }
+
     /// Adds a version; `None` is a tombstone.
     pub fn insert(&self, key: &[u8], timestamp: Timestamp, value: Option<&[u8]>) {
         let hash = filter::hash(key);
@@ -139,7 +146,10 @@ impl Memtable {
     /// The leaf that probably has an older version of the key with this hash.
     #[inline]
     fn leaf_of_older(&self, hash: u64) -> Option<u32> {
-        self.shortcuts.get(hash).filter(|_| self.may_contain(hash)).map(|older| older.leaf)
+        let older = self.shortcuts.get(hash).filter(|_| self.may_contain(hash))?;
+        // The insert compares its key with this entry's. Loaded now, its cache miss overlaps those of the leaf.
+        black_box(self.arena.rest(older.place).first_chunk::<48>().map(|start| start[0] ^ start[47]));
+        Some(older.leaf)
     }
 
     /// Adds a version, and returns its leaf. For the last two arguments see [`Tree::insert`].

@@ -19,6 +19,8 @@ use std::ops::Bound;
 const SAMPLES_MAX: usize = 1 << 16;
 /// The fewest entries from which a memtable's sizes are estimated. Smaller ranges are measured exactly.
 const MEMTABLE_SAMPLES_MIN: usize = 512;
+/// The estimate of a smaller range is too short to yield after it.
+const YIELD_BYTES_MIN: u64 = 1 << 20;
 
 /// A stored user key, which may have been deleted since.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +47,9 @@ impl Lsm {
             bytes += samples.map(|sample| sample.bytes()).sum::<u64>();
             for table in snapshot.version.tables() {
                 bytes += Slice::of(table, start, end).await?.bytes;
+            }
+            if bytes >= YIELD_BYTES_MIN {
+                self.engine().env.yield_if_needed().await;
             }
         }
         Ok(bytes)
@@ -138,6 +143,7 @@ impl<'a> Slice<'a> {
             let Some(&(_, handle)) = handles.get(block).or(handles.last()) else { continue };
             if read.replace(handle.offset) != Some(handle.offset) {
                 entries = entry_offsets(table, handle).await?;
+                table.store().env.yield_if_needed().await;
             }
             let entry = entries.partition_point(|(_, at)| *at <= offset).saturating_sub(1);
             let bytes = self.bytes * (number + 1) / count - self.bytes * number / count;

@@ -14,15 +14,18 @@
 //! node stands for everything below the second one's first entry, so its own head decides nothing.
 
 mod builder;
+mod leaves;
 
 pub use builder::Builder;
 
 use super::arena::Place;
 use super::head::{common_bytes, compare_start, head_of, partition_point};
+use super::memory::Recycler;
 use super::memtable::Memtable;
 use super::retention::{Provisional, Resolution};
 use crate::base::{steps, time::Timestamp};
-use std::{cmp::Ordering, hint::black_box};
+use leaves::Leaves;
+use std::{cmp::Ordering, hint::black_box, rc::Rc};
 
 const FAN_OUT: usize = 64;
 /// Runs of keys that are told apart; see [`Tree::recent`].
@@ -44,7 +47,7 @@ struct Keys {
     places: [Option<Place>; FAN_OUT],
 }
 
-struct Leaf {
+pub struct Leaf {
     keys: Keys,
     /// A bit for each slot. If it is set, the next entry is an older version of the same key. If not, it may still be one.
     has_older: u64,
@@ -90,7 +93,7 @@ impl Default for Position {
 #[derive(Default)]
 #[expect(clippy::vec_box, reason = "nodes are large: a list that grows moves pointers only")]
 pub struct Tree {
-    leaves: Vec<Box<Leaf>>,
+    leaves: Leaves,
     inners: Vec<Box<Inner>>,
     /// Number of inner levels; with none the root is the only leaf.
     height: usize,
@@ -103,6 +106,10 @@ pub struct Tree {
 }
 
 impl Tree {
+    pub(super) fn recycling(recycler: &Rc<Recycler>) -> Tree {
+        Tree { leaves: Leaves::recycling(recycler), ..Tree::default() }
+    }
+
     /// Adds a leaf behind the last one, unless it is empty.
     fn add_leaf(&mut self, memtable: &Memtable, mut keys: Keys) -> Option<(Place, u32)> {
         let first = keys.places[0]?;
@@ -112,7 +119,7 @@ impl Tree {
         if let Some(last) = self.leaves.last_mut() {
             last.next = number;
         }
-        self.leaves.push(Box::new(Leaf { keys, has_older: 0, previous, next: NO_PLACE }));
+        self.leaves.push(Leaf { keys, has_older: 0, previous, next: NO_PLACE });
         Some((first, number))
     }
 
@@ -140,12 +147,7 @@ impl Tree {
     ) -> (u32, bool) {
         self.generation += 1;
         if self.leaves.is_empty() {
-            self.leaves.push(Box::new(Leaf {
-                keys: Keys::default(),
-                has_older: 0,
-                previous: NO_PLACE,
-                next: NO_PLACE,
-            }));
+            self.leaves.push(Leaf { keys: Keys::default(), has_older: 0, previous: NO_PLACE, next: NO_PLACE });
         }
         let mut path = Path::default();
         let run = run_of(key);
@@ -227,7 +229,7 @@ impl Tree {
         let next = std::mem::replace(&mut left.next, right);
         let has_older = left.has_older.checked_shr(at as u32).unwrap_or(0);
         left.has_older &= u64::MAX >> (FAN_OUT - at);
-        self.leaves.push(Box::new(Leaf { keys, has_older, previous: leaf, next }));
+        self.leaves.push(Leaf { keys, has_older, previous: leaf, next });
         match self.leaves.get_mut(next as usize) {
             Some(next) => next.previous = right,
             None => self.last_leaf = right,
@@ -383,7 +385,9 @@ impl Tree {
             let end = if at.leaf == to.leaf { to.slot as usize } else { self.leaves.get(at.leaf as usize)?.keys.len };
             Some((at, end.saturating_sub(at.slot as usize)))
         });
-        let entries: usize = pieces.clone().map(|(_, len)| len).sum();
+        // Each leaf is a cache miss, so they are visited once.
+        let pieces = Vec::from_iter(pieces);
+        let entries: usize = pieces.iter().map(|(_, len)| len).sum();
         let count = count.min(entries);
         let mut runs = (0..count).map(|run| {
             let (first, len) = (entries * run / count, entries * (run + 1) / count - entries * run / count);
