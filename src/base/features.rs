@@ -107,6 +107,8 @@ features! {
     RowRechecks = 33, "row_rechecks";
     /// Long values are stored apart from their rows.
     LongValues = 34, "long_values";
+    /// One call changes the first free row of a queue, and commits.
+    RowClaims = 35, "row_claims";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

@@ -99,7 +99,7 @@ fn change_of(program: &Program) -> Option<&ChangeProgram> {
     let change: &ChangeProgram = match program {
         Program::Change(change) => change,
         Program::Read(read) => read.lock.as_ref()?,
-        Program::Insert(_) | Program::ChangePrefix(_) => return None,
+        Program::Insert(_) | Program::ChangePrefix(_) | Program::Claim(_) | Program::Total(_) => return None,
     };
     (change.is_plain && !change.change.may_spread).then_some(change)
 }

@@ -7,6 +7,7 @@
 pub mod batch;
 mod by_key;
 mod by_prefix;
+mod claim;
 pub mod copy;
 mod copy_errors;
 pub mod copy_lock;
@@ -22,6 +23,7 @@ mod recheck;
 mod skipped_rows;
 
 pub use by_prefix::changed_rows;
+pub use claim::run_claim;
 pub use one_row::{changed_one, writes_to_hold};
 pub use pipeline::{
     Reference,

@@ -25,7 +25,7 @@ use crate::{
         dml::{
             copy::{CopyIn, CopyOut, CopyStream, start_copy},
             copy_lock::{hold_tables, holds_tables, is_locking_copy},
-            run_change, run_statement,
+            run_change, run_claim, run_statement,
         },
         execution::{
             admission::{Admitted, Clock},
@@ -39,6 +39,7 @@ use crate::{
         expr::Context,
         parse::Tree,
         plan::{Body, Explain},
+        program::Program,
         utility::Utility,
     },
 };
@@ -136,21 +137,28 @@ pub(super) async fn attempt_change(
         boxed(run_writing_query(session, prepared, statement, values.clone())).await?
     } else {
         session.connection.check_writable(statement.body.command())?;
-        let lends_values = statement.subplans.is_empty() && !statement.reads_sizes;
-        let context = match lends_values {
-            true => session.execution().context(std::mem::take(values)),
-            false => statement_context(&mut session.execution(), statement, values.clone()).await?,
+        let (rows, batches) = if let Some(Program::Claim(program)) = &statement.program
+            && let Some(claimed) = boxed(run_claim(&mut session.execution(), (statement, program), values)).await?
+        {
+            claimed
+        } else {
+            let lends_values = statement.subplans.is_empty() && !statement.reads_sizes;
+            let context = match lends_values {
+                true => session.execution().context(std::mem::take(values)),
+                false => statement_context(&mut session.execution(), statement, values.clone()).await?,
+            };
+            if statement.program.as_ref().is_some_and(Program::replaces_plan) || session.state.admission.has_old_clock()
+            {
+                let catalog = session.state.admission.catalog();
+                session.execution().begin_plan_checks(catalog);
+            }
+            let changed = run_statement(&mut session.execution(), statement, &context).await;
+            session.execution().end_plan_checks();
+            if lends_values {
+                *values = take_parameters(session, context);
+            }
+            changed?
         };
-        if statement.program.is_some() || session.state.admission.has_old_clock() {
-            let catalog = session.state.admission.catalog();
-            session.execution().begin_plan_checks(catalog);
-        }
-        let changed = run_statement(&mut session.execution(), statement, &context).await;
-        session.execution().end_plan_checks();
-        if lends_values {
-            *values = take_parameters(session, context);
-        }
-        let (rows, batches) = changed?;
         let tag = Tag::counted(statement.body.command(), rows);
         (tag, (!statement.fields.is_empty()).then_some(batches))
     };

@@ -85,6 +85,9 @@ impl Fragments {
             FragmentCall::CommitByProgram(call) => {
                 self.0.changes.commit(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
             }
+            FragmentCall::ClaimRow(call) => {
+                self.0.changes.claim(tablet.tablet, call).unwrap_or_else(|error| Handling::Done(Err(error)))
+            }
             FragmentCall::ValidateReads(call) => {
                 let validating = async move {
                     tablet.read_barrier().await?;

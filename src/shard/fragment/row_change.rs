@@ -6,16 +6,16 @@ use crate::{
     error::Result,
     rpc::{
         Handling, Response,
-        calls::{ChangeByProgram, CommitByProgram, FragmentReply},
+        calls::{ChangeByProgram, ClaimRow, CommitByProgram, FragmentReply},
         direct::DirectCall,
         own_rows::OWN_ROW_BYTES_MAX,
-        row_change::{ChangeRef, RowStep, RowWriter, StepOutcome, unknown_program},
+        row_change::{ChangeRef, ClaimOutcome, RowStep, RowWriter, StepOutcome, unknown_program},
     },
     sql::program::change::{Applied, CompiledChange},
     tablet::{LockedRow, Tablet, confirm::Vouch},
-    txn::{TableUse, Writer},
+    txn::{Claim, RowState, TableUse, Writer},
 };
-use std::{cell::RefCell, sync::Arc};
+use std::{cell::RefCell, sync::Arc, time::Duration};
 
 /// Programs of other nodes that a core keeps.
 const KNOWN_MAX: usize = 256;
@@ -76,19 +76,23 @@ impl KnownChanges {
         }
         let (run, lock_timeout) = (self.resolve(tablet, call.step)?, call.lock_timeout);
         let committing = async move {
-            let apply = |row: Option<&[u8]>, writes: &mut Vec<Write>| {
-                let (applied, remote) = run.apply(row, writes);
-                if !remote.is_empty() {
-                    writes.clear();
-                }
-                Ok(remote.is_empty().then_some(applied))
-            };
+            let apply = |row: Option<&[u8]>, writes: &mut Vec<Write>| Ok(run.step().apply_locally(row, writes));
             let tables = [TableUse::of(&run.change.table)];
             let committed = run.tablet.commit_row(&run.key, &tables, lock_timeout, apply).await?;
             let clock = || run.tablet.transactions.sequencer().last();
             Ok(committed.and_then(|(applied, at)| Some((applied?, at.unwrap_or_else(clock)))))
         };
         Ok(Handling::pending(committing, |it| Response::Fragment(FragmentReply::CommitByProgram(it))))
+    }
+
+    /// Starts [`ClaimRow`].
+    pub fn claim(&self, tablet: Tablet, call: ClaimRow) -> Result<Handling<Response>> {
+        if !tablet.transactions.accepts_catalog(call.catalog) {
+            return Ok(Handling::done(Response::Fragment(FragmentReply::ClaimRow(ClaimOutcome::declined()))));
+        }
+        let claim = Claim { mode: call.mode, snapshot: call.snapshot };
+        let claiming = self.resolve(tablet, call.step)?.commit_first_free(call.others, call.offered, claim);
+        Ok(Handling::pending(claiming, |it| Response::Fragment(FragmentReply::ClaimRow(it))))
     }
 
     /// Finds the program of a step.
@@ -113,6 +117,33 @@ impl KnownChanges {
 impl Run {
     fn step(&self) -> Step<'_> {
         Step { tablet: &self.tablet, change: &self.change, key: &self.key, arguments: &self.arguments }
+    }
+
+    async fn commit_first_free(self, others: Vec<Vec<u8>>, offered: u32, claim: Claim) -> Result<ClaimOutcome> {
+        let (transactions, tables) = (&self.tablet.transactions, [TableUse::of(&self.change.table)]);
+        let unchanged = |skipped| ClaimOutcome { applied: Applied::Unchanged, skipped, committed: None };
+        for (skipped, key) in (0_u32..).zip(std::iter::once(&self.key).chain(&others)) {
+            match claim.read_state(transactions, key).await {
+                RowState::Taken => continue,
+                _ if skipped >= offered => return Ok(unchanged(skipped)),
+                RowState::Unknown => return Ok(ClaimOutcome::declined()),
+                RowState::Free => {}
+            }
+            // The commit may have waited for room in the log since that check.
+            let apply = |row: Option<&[u8]>, writes: &mut Vec<Write>| {
+                Ok(match claim.state(transactions, key) {
+                    RowState::Free => Step { key, ..self.step() }.apply_locally(row, writes),
+                    RowState::Taken => Some(Applied::Unchanged),
+                    RowState::Unknown => None,
+                })
+            };
+            match self.tablet.commit_row(key, &tables, Some(Duration::ZERO), apply).await? {
+                Some((Some(Applied::Unchanged), _)) => {}
+                Some((Some(applied), committed)) => return Ok(ClaimOutcome { applied, skipped, committed }),
+                Some((None, _)) | None => return Ok(ClaimOutcome::declined()),
+            }
+        }
+        Ok(unchanged(1 + others.len() as u32))
     }
 
     /// Adds this tablet's writes for a row to `writes`, and returns those of other tablets.
@@ -148,6 +179,16 @@ impl Step<'_> {
         };
         let ((applied, remote, row), moved) = self.tablet.change_locked_row(writer, row, apply).await?;
         Ok(StepOutcome { applied, remote, moved, row })
+    }
+
+    /// `None`, and no writes, if some of them belong to other tablets.
+    #[inline]
+    fn apply_locally(&self, row: Option<&[u8]>, writes: &mut Vec<Write>) -> Option<Applied> {
+        let (applied, remote) = self.apply(row, writes);
+        if !remote.is_empty() {
+            writes.clear();
+        }
+        remote.is_empty().then_some(applied)
     }
 
     fn apply(&self, row: Option<&[u8]>, writes: &mut Vec<Write>) -> (Applied, Vec<Write>) {

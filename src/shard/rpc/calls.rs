@@ -23,6 +23,7 @@ use crate::{
         batch::Batch,
         features::Build,
         ids::{DatabaseId, IndexId, NodeId, StorageId, TableId, TabletId, TransactionId},
+        lock_mode::LockMode,
         position::Intervals,
         time::Timestamp,
     },
@@ -42,7 +43,7 @@ use crate::{
         FragmentRequest, Reread, Status, Summary,
         activity::{ActivityReport, ActivityRequest, PauseReport, PauseRequest},
         batch::{BatchPart, PartOutcome},
-        row_change::{RowStep, RowWriter, StepOutcome},
+        row_change::{ClaimOutcome, RowStep, RowWriter, StepOutcome},
     },
     sql::program::change::Applied,
     tablet::{
@@ -126,6 +127,17 @@ family! {
     /// Runs statements on the tablets that the core leads, of which the first is addressed. Each tablet stops at the first that
     /// fails, changes no row or would wait for a lock. Needs the feature `row_programs`.
     86 ChangeBatch { parts: Vec<BatchPart> } -> Vec<PartOutcome>, once;
+    /// [`CommitByProgram`] for the first of the step's row and `others` that can be locked in `mode` at once, and has not changed since
+    /// the snapshot. [`Applied::Unchanged`] if there is none. Needs the feature `row_claims`.
+    87 ClaimRow {
+        step: RowStep,
+        others: Vec<Vec<u8>>,
+        /// Only so many first rows may be changed. The rest count towards [`ClaimOutcome::skipped`].
+        offered: u32,
+        mode: LockMode,
+        snapshot: Timestamp,
+        catalog: u64,
+    } -> ClaimOutcome, once;
     /// Runs a fragment that is expected to read few rows over this tablet and `others`, which the same core leads. `None` if that
     /// fails or takes long: the caller then runs a fragment on each tablet.
     70 ReadShort { others: Vec<(TabletId, Intervals)>, followers: Vec<(TabletId, FollowerTerm)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;

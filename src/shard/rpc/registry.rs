@@ -139,6 +139,7 @@ impl Registry {
                     call.parts.iter_mut().for_each(|it| self.mark_view(&mut it.writer.view, [it.tablet], may_expect));
                 }
                 FragmentCall::CommitByProgram(_)
+                | FragmentCall::ClaimRow(_)
                 | FragmentCall::ValidateReads(_)
                 | FragmentCall::ValidateCommit(_)
                 | FragmentCall::ValidateFirstRows(_) => {}

@@ -101,6 +101,7 @@ impl Request {
                 writer.map_or(Timestamp::MIN, |writer| writer.view.snapshot.max(Timestamp(writer.transaction.0)))
             }
             Request::Fragment(FragmentCall::CommitByProgram(call)) => call.clock,
+            Request::Fragment(FragmentCall::ClaimRow(call)) => call.snapshot,
             Request::Fragment(FragmentCall::ReadShort(call)) => call.request.time(),
             Request::Fragment(FragmentCall::ScanFirst(call)) => call.view.snapshot,
             Request::Fragment(FragmentCall::Probe(call)) => call.view.snapshot,
@@ -162,7 +163,8 @@ impl Request {
     pub(super) fn awaits_election(&self) -> bool {
         !matches!(
             self,
-            Request::Fragment(FragmentCall::CommitByProgram(_)) | Request::Tablet(TabletRequest::CommitChild(_))
+            Request::Fragment(FragmentCall::CommitByProgram(_) | FragmentCall::ClaimRow(_))
+                | Request::Tablet(TabletRequest::CommitChild(_))
         )
     }
 

@@ -60,6 +60,22 @@ pub struct StepOutcome {
     pub row: Option<Vec<u8>>,
 }
 
+/// What a tablet has done with the candidates of a claim.
+#[derive(Debug)]
+pub struct ClaimOutcome {
+    pub applied: Applied,
+    /// So many first rows were locked or had changed.
+    pub skipped: u32,
+    pub committed: Option<Timestamp>,
+}
+
+impl ClaimOutcome {
+    /// Nothing was done, and the statement needs a transaction.
+    pub fn declined() -> ClaimOutcome {
+        ClaimOutcome { applied: Applied::GaveUp, skipped: 0, committed: None }
+    }
+}
+
 /// The refusal of an id.
 pub fn unknown_program() -> Error {
     Error::new(SqlState::SERIALIZATION_FAILURE, UNKNOWN)

@@ -163,10 +163,14 @@ pub enum Broken {
     ProbesMoveApart,
     /// An autocommit change reads the row in the tree although a commit of it is pending.
     IgnoresPendingVersion,
+    /// A claim takes a row that has changed since its snapshot.
+    ClaimsTakenRows,
     /// An autocommit change that writes nothing replies before the version that it has read is durable.
     RepliesBeforeDurable,
     /// A large change rechecks the versions that its snapshot shows, and writes over the newer ones.
     RechecksOldVersions,
+    /// A batch of new rows ignores the locks and pending commits of its keys.
+    InsertsPastOthers,
 }
 
 impl Broken {

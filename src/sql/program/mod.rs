@@ -3,6 +3,7 @@
 //! The planner chooses a program once and stores it with the statement, beside the general plan. A program may give up before it
 //! has had any effect, and the general plan then runs. With `distdb.row_programs = off` the planner chooses none.
 
+mod claim;
 mod compile_write;
 mod key;
 mod parent;
@@ -11,6 +12,7 @@ pub mod read;
 mod simple;
 mod write;
 
+pub use claim::ClaimProgram;
 pub use distdb_exec::sql::program::change;
 use distdb_exec::sql::program::{covered, integers, scalar};
 pub use key::{KeyFormat, KeyTemplate, Operand};
@@ -41,15 +43,31 @@ pub enum Program {
     Change(Arc<ChangeProgram>),
     /// Its key has only the first columns of the primary key, and it changes all rows that have those values.
     ChangePrefix(Arc<ChangeProgram>),
+    /// It runs only as a transaction of its own.
+    Claim(Arc<ClaimProgram>),
+    /// Aggregates over all rows of a small table. It runs only on a single node, and in a plan that is used often.
+    Total(Arc<ReadProgram>),
 }
 
 impl Program {
     /// The program of a statement that was planned with this catalog, if it can have one.
     pub fn of(statement: &Statement, catalog: &Catalog) -> Option<Program> {
         match statement.body {
-            Body::Query(_) | Body::PointRead(_) => ReadProgram::of(statement, catalog).map(Arc::new).map(Program::Read),
+            Body::Query(_) | Body::PointRead(_) => match ReadProgram::of(statement, catalog) {
+                Some(program) => Some(Program::Read(Arc::new(program))),
+                None => read::total(statement, catalog).map(Arc::new).map(Program::Total),
+            },
+            _ if !statement.subplans.is_empty() => {
+                ClaimProgram::of(statement, catalog).map(Arc::new).map(Program::Claim)
+            }
             _ => compile_write::compile(statement, catalog),
         }
+    }
+
+    /// Whether the general plan runs only after the program has given up.
+    #[inline]
+    pub fn replaces_plan(&self) -> bool {
+        !matches!(self, Program::Claim(_) | Program::Total(_))
     }
 
     /// What EXPLAIN calls it.
@@ -59,6 +77,8 @@ impl Program {
             Program::Insert(_) => "insert one row",
             Program::Change(change) => change.name(),
             Program::ChangePrefix(_) => "change by key prefix",
+            Program::Claim(_) => "claim one row",
+            Program::Total(_) => "small table",
         }
     }
 }

@@ -6,12 +6,14 @@ mod compile;
 mod key_list;
 mod one_row;
 mod range;
+mod unbounded;
 
 pub use compile::term;
 pub use compile::{NODES_MAX, distinct_columns, plain_query};
 pub use key_list::KeyList;
 pub use one_row::OneRow;
 pub use range::{KeyBounds, RangeRead, Route};
+pub(super) use unbounded::{first_rows, total};
 
 use super::covered::Covered;
 use super::{KeyFormat, Operand};

@@ -83,6 +83,11 @@ impl ChangeProgram {
         Some((tablet, key, values))
     }
 
+    /// The arguments alone.
+    pub fn bind_arguments(&self, context: &Context) -> Option<Vec<Value>> {
+        constants(&self.constants[..self.arguments], context).filter(|values| is_short(values))
+    }
+
     /// What EXPLAIN calls it.
     pub fn name(&self) -> &'static str {
         match self.change.code.action {

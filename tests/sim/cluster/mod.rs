@@ -24,6 +24,8 @@ mod autocommit_tests;
 mod backup_tests;
 mod boot;
 #[cfg(test)]
+mod cascade_tests;
+#[cfg(test)]
 mod catalog_lookup_tests;
 mod client;
 #[cfg(test)]
@@ -96,9 +98,13 @@ mod mixed_tests;
 #[cfg(test)]
 mod moved_scan_tests;
 #[cfg(test)]
+mod multi_batch_tests;
+#[cfg(test)]
 mod multi_rule_tests;
 #[cfg(test)]
 mod multi_tests;
+#[cfg(test)]
+mod new_row_tests;
 mod outage;
 #[cfg(test)]
 mod outage_tests;
@@ -125,6 +131,8 @@ mod plan_cache_tests;
 mod prefix_change_tests;
 #[cfg(test)]
 mod probe_tests;
+#[cfg(test)]
+mod queue_program_tests;
 #[cfg(test)]
 mod queue_tests;
 #[cfg(test)]

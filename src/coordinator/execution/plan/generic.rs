@@ -28,7 +28,7 @@ pub fn suits_all_values(statement: &Statement) -> bool {
         return program.change.code.filter.is_none();
     }
     // Only the program of a point read may run subqueries.
-    statement.program.is_some() && !matches!(statement.body, Body::PointRead(_))
+    statement.program.as_ref().is_some_and(Program::replaces_plan) && !matches!(statement.body, Body::PointRead(_))
         || scans(statement).iter().all(|scan| is_by_key(scan))
         || is_exact_total(statement)
 }
@@ -62,7 +62,11 @@ pub fn is_like(generic: &Statement, own: &Statement) -> bool {
     let outline = |statement: &Statement| {
         let of_scan = |scan: &Scan| (scan.table.id, scan.index, scan.bounds.len(), scan.filter.is_some(), scan.reverse);
         let scans = Vec::from_iter(scans(statement).into_iter().map(of_scan));
-        (discriminant(&statement.body), statement.program.as_ref().map(Program::name), scans)
+        (
+            discriminant(&statement.body),
+            statement.program.as_ref().filter(|it| it.replaces_plan()).map(Program::name),
+            scans,
+        )
     };
     generic.fields == own.fields
         && generic.needs == own.needs

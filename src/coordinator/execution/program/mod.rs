@@ -132,6 +132,11 @@ impl<'a> Run<'a> {
         Err(Stop::Declined)
     }
 
+    /// The rows of one page, however few have passed the conditions, and whether the range may have more.
+    pub async fn page(&mut self, program: &'a ReadProgram) -> Flow<(Batch, bool)> {
+        steps::chain(self, &program.chain, &[]).await.map(|rows| (rows.batch, rows.is_partial))
+    }
+
     /// The keyspace of the index that a source reads.
     #[inline]
     fn keyspace(&self, source: &Source) -> Result<&'a Keyspace> {

@@ -49,7 +49,7 @@ pub(crate) enum Extent {
 impl Extent {
     /// That of a gather whose rows are all needed, if they are few.
     pub fn of_all(gather: &Gather, context: &Context) -> Option<Extent> {
-        let scan = readable_scan(gather)?;
+        let scan = readable_scan(gather).filter(|_| !matches!(gather.targets, Targets::InOrder { .. }))?;
         if has_whole_keys(scan).ok()? {
             return are_few(&scan.bounds, KEYS_MAX, context).then_some(Extent::Keys);
         }
@@ -59,14 +59,17 @@ impl Extent {
     /// That of a gather of which so many rows are expected to be needed.
     pub fn of_first(gather: &Gather, rows: usize, context: &Context) -> Option<Extent> {
         let scan = readable_scan(gather).filter(|_| rows <= SHORT_ENTRIES_MAX)?;
+        if matches!(gather.targets, Targets::InOrder { .. }) {
+            // Fragments would ask further tablets only if the first has too few rows.
+            context.session.catalog.keyspace(scan.keyspace())?.only_tablet()?;
+        }
         (!has_whole_keys(scan).ok()? && are_few(&scan.bounds, 1, context)).then_some(Extent::First(rows))
     }
 }
 
 fn readable_scan(gather: &Gather) -> Option<&Scan> {
     // Other cores do not have a temporary table in their catalogs.
-    let scan = repeatable_scan(&gather.input).filter(|it| it.rows_per_key.is_none() && !it.table.id.is_temporary());
-    scan.filter(|_| !matches!(gather.targets, Targets::InOrder { .. }))
+    repeatable_scan(&gather.input).filter(|it| it.rows_per_key.is_none() && !it.table.id.is_temporary())
 }
 
 /// What the fragments of a gather would put out, in the order of the index.

@@ -44,7 +44,12 @@ pub async fn run_explain(
     let routed = (costs && !shape.analyze).then(|| (execution.connection.catalog(), execution.context(values.clone())));
     let mut options = sql::explain::Options { costs, verbose, timing, ..sql::explain::Options::default() };
     // ANALYZE runs the operators, to measure them. COSTS OFF hides the line, as it hides JIT in PostgreSQL.
-    options.program = explain.statement.program.as_ref().filter(|_| costs && !shape.analyze).map(Program::name);
+    options.program = explain
+        .statement
+        .program
+        .as_ref()
+        .filter(|it| costs && !shape.analyze && !matches!(it, Program::Total(_)))
+        .map(Program::name);
     options.routes = routed.as_ref().map(|(catalog, context)| sql::explain::Routes {
         catalog,
         context,

@@ -1,5 +1,6 @@
 //! Starts a read, of a client or of a nested statement: as a row program if it has one that can run now, or else with operators.
 
+pub mod candidates;
 pub mod key_batches;
 mod latest;
 pub mod pipelined;
@@ -20,7 +21,7 @@ use crate::{
     sql::{
         expr::Context,
         plan::{Body, Statement},
-        program::ReadProgram,
+        program::{Program, ReadProgram},
     },
     txn::{ReadView, Snapshot, is_moved},
 };
@@ -111,7 +112,12 @@ pub async fn start_read(
     statement: &Statement,
     context: Arc<Context>,
 ) -> Result<ReadRows> {
-    if let Some(program) = program::of(statement).filter(|program| may_run(execution, program))
+    let program = match &statement.program {
+        // Between nodes, partial aggregates save sending the rows.
+        Some(Program::Total(total)) if is_single_node(execution) => Some(&**total),
+        _ => program::of(statement),
+    };
+    if let Some(program) = program.filter(|program| may_run(execution, program))
         // Boxed: every statement would have to have room for it.
         && let Some(rows) = boxed(run_program(execution, program, &context)).await?
     {
@@ -154,12 +160,15 @@ pub(super) fn may_run(execution: &Execution<'_>, program: &ReadProgram) -> bool 
 
 /// Whether the short scans of a query with operators may read as programs do (`program/scan.rs`).
 pub(super) fn may_read_directly(execution: &Execution<'_>, view: &ReadView) -> bool {
-    let router = execution.connection.core.shard.router();
-    !router.has_other_nodes()
-        && !router.leaders_can_change()
+    is_single_node(execution)
         && view.snapshot != Timestamp::MAX
         && execution.connection.settings.planner().has_row_programs()
         && may_read_ranges(execution)
+}
+
+fn is_single_node(execution: &Execution<'_>) -> bool {
+    let router = execution.connection.core.shard.router();
+    !router.has_other_nodes() && !router.leaders_can_change()
 }
 
 fn may_read_ranges(execution: &Execution<'_>) -> bool {

@@ -28,7 +28,7 @@ pub struct Clause {
 
 impl Clause {
     /// Reads a condition made by [`row_lock`](super::locks::row_lock).
-    pub(crate) fn of(condition: &Expr) -> Option<Clause> {
+    pub fn of(condition: &Expr) -> Option<Clause> {
         let (table, Expr::Call { arguments, .. }) = (locked_table(condition)?, condition) else { return None };
         let [Expr::Column { position, .. }, _, mode, wait] = &arguments[..] else { return None };
         let number = |expr: &Expr| match expr {

@@ -9,7 +9,7 @@ use crate::{
     error::Result,
     rpc::{
         batch::{BatchAction, BatchPart, BatchResult, BatchStep, ChangedRows, PartOutcome},
-        row_change::{ChangeRef, RowStep, RowWriter, StepOutcome},
+        row_change::{ChangeRef, ClaimOutcome, RowStep, RowWriter, StepOutcome},
     },
     sql::program::change::{Action, Applied, Code, CompiledChange, Results},
 };
@@ -24,6 +24,7 @@ record!(BatchStep { statement, tables, action });
 record!(ChangedRows { count, returned });
 record!(PartOutcome { results, is_settled });
 record!(RowWriter { transaction, view, tables, lock_timeout, may_move, follower, is_latest });
+record!(ClaimOutcome { applied, skipped, committed });
 record!(StepOutcome { applied, remote, moved, row });
 record!(Code { inserts, filter, action, results, looks_first });
 record!(Results { checks, returning });

@@ -84,6 +84,16 @@ pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadPr
     })
 }
 
+/// The program of a plan without side effects that begins with a range, which may be a whole table. The caller must bound it.
+pub(super) fn of_any_range(plan: &Node, targets: Option<&Targets>, catalog: &Catalog) -> Option<ReadProgram> {
+    let mut compiler = Compiler::new(catalog);
+    let chain = compiler.chain(plan, Above { targets, may_read_all: true, ..Above::default() })?;
+    let Compiler { evaluates, has_scans, is_plain, locks, reads_lists, .. } = compiler;
+    let (is_point, lock, pause) = (false, None, 0.into());
+    let program = ReadProgram { chain, evaluates, has_scans, is_point, is_plain, locks, lock, reads_lists, pause };
+    (is_plain && !locks).then_some(program)
+}
+
 /// The program of the recursive term that reads this slot, if it has no side effects and finds its rows by key or index.
 pub fn term(plan: &Node, slot: usize, catalog: &Catalog) -> Option<Term> {
     let mut compiler = Compiler { is_term: true, ..Compiler::new(catalog) };
@@ -141,6 +151,8 @@ struct Above<'p> {
     is_limited: bool,
     /// A filter locks its rows.
     is_locked: bool,
+    /// Its scan needs neither bounds nor an order.
+    may_read_all: bool,
 }
 
 impl<'a> Compiler<'a> {
@@ -426,7 +438,7 @@ impl<'a> Compiler<'a> {
         computed: &mut Vec<Expr>,
     ) -> Option<RangeRead> {
         // Other cores do not have a temporary table in their catalogs.
-        if scan.bounds.is_empty() && !scan.ordered || scan.table.id.is_temporary() {
+        if scan.bounds.is_empty() && !scan.ordered && !above.may_read_all || scan.table.id.is_temporary() {
             return None;
         }
         let (mut equal, mut ranges, mut parts) = (Vec::new(), Vec::<(_, [End; 2])>::new(), joined);

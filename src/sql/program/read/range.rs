@@ -28,7 +28,7 @@ pub struct RangeRead {
     pub(super) list: Option<Choices>,
     pub route: Route,
     pub reverse: bool,
-    /// The bounds leave no end open, so the range may be short without a limit.
+    /// The bounds leave no end open or the table is small, so the range may be short without a limit.
     pub is_closed: bool,
     /// The limit that lets the read stop early.
     pub limit: Option<Limit>,

@@ -33,7 +33,7 @@ use crate::{
             Form, Reader, Writer,
             reader::{broken, unknown},
         },
-        row_change::{ChangeRef, RowStep, RowWriter, StepOutcome},
+        row_change::{ChangeRef, ClaimOutcome, RowStep, RowWriter, StepOutcome},
     },
     sql::{
         execute::Measurements,
@@ -105,6 +105,7 @@ message!(PartOutcome { 1 results, 2 is_settled });
 oneof!(BatchResult { 1 Changed(returned), 2 Row(row), 3 ChangedRows(rows) });
 message!(ChangedRows { 1 count, 2 returned });
 message!(RowWriter { 1 transaction, 2 view, 3 tables, 4 lock_timeout, 5 may_move, 6 follower, 7 is_latest });
+message!(ClaimOutcome { 1 applied, 2 skipped, 3 committed });
 message!(StepOutcome { 1 applied, 2 remote, 3 moved, 4 row });
 oneof!(Applied { 1 Changed(returned), 2 Unchanged, 3 GaveUp });
 
