@@ -67,6 +67,15 @@ impl SessionToken {
         self.clock
     }
 
+    /// The [clock](SessionToken::clock) of a valid token's text, without decoding the rest.
+    #[doc(hidden)]
+    pub fn clock_in(text: &str) -> Timestamp {
+        let mut head = [0; 9];
+        let encoded = text.get(PREFIX.len()..PREFIX.len() + head.len() / 3 * 4);
+        let decoded = encoded.and_then(|encoded| URL_SAFE_NO_PAD.decode_slice(encoded, &mut head).ok());
+        decoded.and_then(|_| Reader(&head[..]).stamp()).unwrap_or_default()
+    }
+
     /// Advances the clock to a stamp.
     pub fn observe(&mut self, stamp: Timestamp) {
         self.clock = self.clock.max(stamp);

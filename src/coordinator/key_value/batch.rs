@@ -3,19 +3,20 @@
 //! An item that [`batch`] leaves out gets a result without an effect, and comes again as a call of its own. So the statistics count
 //! only the others.
 
-use super::{RecordKey, Records, namespace::Namespace};
+use super::{RecordKey, RecordOptions, Records, multi::MultiRecords, multi_batch, namespace::Namespace};
 use crate::{
-    base::time::Timestamp,
+    base::{boxed::boxed, modes::Conflict, time::Timestamp},
     coordinator::Coordinator,
     error::Result,
     kv::{
         Kv,
         followers::has_followers,
+        quorum::Consistency,
         records::batch::{self, Batch},
     },
     tablet::LocalRead,
     transport::kv::{
-        BatchItem, Empty, ItemEffect, ItemResult,
+        BatchItem, BatchResults, Empty, ItemEffect, ItemResult,
         batch::{RESPONSE_BYTES_MAX, not_supported},
     },
 };
@@ -148,14 +149,42 @@ pub async fn write(coordinator: &Coordinator, namespace: &str, items: &[BatchIte
             Some(Err(error)) => ItemEffect::Unknown(error.detail().unwrap_or(error.message()).to_owned()),
         };
         results.borrow_mut()[place].effect = Some(effect);
-        if let Some(weight) = weight_of_item(kv, items.len())
-            && let Ok(stored) = namespace.stored_key(key_of(&items[place]))
-        {
-            namespace.count_weighted(kv, &stored, weight);
-        }
+        count_write(kv, &namespace, items, place);
     };
     batch::write(kv, namespace.version(), writes, answer).await;
     Ok(counted(coordinator, began, results.into_inner()))
+}
+
+/// The same for a client that keeps sessions, which have seen no stamp later than `after`. It also serves last-write-wins namespaces.
+pub async fn write_after(
+    coordinator: &Coordinator,
+    name: &str,
+    items: &[BatchItem],
+    consistency: Consistency,
+    after: Timestamp,
+) -> Result<BatchResults> {
+    let (kv, began) = (coordinator.shard().kv(), coordinator.shard().env().recently());
+    let namespace = Records(coordinator).namespace(name).await?;
+    let options = RecordOptions { consistency, ..RecordOptions::default() };
+    options.check(kv, &namespace)?;
+    if namespace.table.conflict() != Some(Conflict::Lww) {
+        return write(coordinator, name, items).await.map(BatchResults::from);
+    }
+    options.session.borrow_mut().observe(after);
+    let records = MultiRecords { kv, namespace: &namespace, options: &options };
+    let BatchResults { results, operations } = boxed(multi_batch::write(records, items)).await;
+    for place in (0..items.len()).filter(|place| results[*place].effect.is_some()) {
+        count_write(kv, &namespace, items, place);
+    }
+    Ok(BatchResults { results: counted(coordinator, began, results), operations })
+}
+
+fn count_write(kv: &Kv, namespace: &Namespace, items: &[BatchItem], place: usize) {
+    if let Some(weight) = weight_of_item(kv, items.len())
+        && let Ok(stored) = namespace.stored_key(key_of(&items[place]))
+    {
+        namespace.count_weighted(kv, &stored, weight);
+    }
 }
 
 /// The other modes need the session token of each operation's user.

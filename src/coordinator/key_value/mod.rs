@@ -13,6 +13,7 @@ pub mod key_calls;
 mod listing;
 mod mixed;
 mod multi;
+mod multi_batch;
 mod namespace;
 mod plain;
 mod registry;

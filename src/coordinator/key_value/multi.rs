@@ -19,7 +19,7 @@ use crate::{
     error::{Error, Result},
     kv::{
         Kv,
-        quorum::{Consistency, Quorums},
+        quorum::{Consistency, Quorums, Receipt},
     },
 };
 use std::cell::RefCell;
@@ -195,15 +195,20 @@ impl MultiRecords<'_> {
         let mut receipts =
             self.options.quorums(self.kv, &self.namespace.table).write(vec![mutation], wants_record).await?;
         let receipt = receipts.pop().ok_or_else(|| Error::internal("a write has no receipt"))?;
-        let name_of = |node| self.kv.router().topology().name_of(node);
         let multi = MultiReceipt {
-            op_id: receipt.operation.map(|(origin, sequence)| format!("{}:{sequence}", name_of(origin))),
+            op_id: self.op_id(&receipt),
             tablet: receipt.tablet,
             acks: receipt.acks,
             hinted: receipt.hinted,
             state: receipt.record.map_or(Ok(None), |record| self.state(stored, &record))?,
         };
         Ok(WriteReceipt { timestamp: receipt.stamp, multi: Some(Box::new(multi)) })
+    }
+
+    /// See [`MultiReceipt::op_id`].
+    pub fn op_id(self, receipt: &Receipt) -> Option<String> {
+        let (origin, sequence) = receipt.operation?;
+        Some(format!("{}:{sequence}", self.kv.router().topology().name_of(origin)))
     }
 
     /// The mutation that makes a checked change. A removal of siblings, elements or CRDT state reads first.

@@ -30,12 +30,11 @@ impl<'a> Target<'a> {
         namespace: &'a str,
         request: &kv::Request,
     ) -> Result<Target<'a>> {
-        let (write, read) =
-            (quorum("write_quorum", &request.write_quorum)?, quorum("read_quorum", &request.read_quorum)?);
+        let consistency = consistency_of(request)?;
         let received: SessionToken =
             if request.session.is_empty() { Default::default() } else { request.session.parse()? };
         let options = RecordOptions {
-            consistency: Consistency { write, read, sloppy: request.sloppy },
+            consistency,
             read_from_any: request.read_from_any,
             session: RefCell::new(received.clone()),
         };
@@ -170,6 +169,11 @@ impl<'a> Target<'a> {
 
 pub(super) fn invalid(message: impl Into<String>, hint: &str) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint)
+}
+
+pub(super) fn consistency_of(request: &kv::Request) -> Result<Consistency> {
+    let (write, read) = (quorum("write_quorum", &request.write_quorum)?, quorum("read_quorum", &request.read_quorum)?);
+    Ok(Consistency { write, read, sloppy: request.sloppy })
 }
 
 fn quorum(name: &str, text: &str) -> Result<Option<Quorum>> {

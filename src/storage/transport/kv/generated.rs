@@ -28,6 +28,10 @@ pub struct Request {
     /// Ignored by a cluster without credentials. A router passes it on.
     #[prost(message, optional, tag = "25")]
     pub login: ::core::option::Option<Login>,
+    /// A WriteBatch only: the latest timestamp that the sessions of its writes have seen, or 0. With it, a last-write-wins namespace
+    /// takes the batch and its quorums, and the client must read BatchResults.operations.
+    #[prost(uint64, optional, tag = "34")]
+    pub batch_clock: ::core::option::Option<u64>,
     #[prost(oneof = "request::Call", tags = "9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 26, 27, 28, 29, 30, 31, 32, 33")]
     pub call: ::core::option::Option<request::Call>,
 }
@@ -298,7 +302,7 @@ pub struct TableColumn {
 /// Independent operations on keys that the receiving core leads; a router takes any keys. A batch has no tx_id and no quorums.
 ///
 /// A server answers 0A000 if the namespace takes no batches: it is a multi-leader or leader-follower table, or, for a WriteBatch,
-/// it has an index, a trigger or a further column.
+/// it has an index, a trigger or a further column. Request.batch_clock makes an exception for last-write-wins tables.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BatchRequest {
     /// 1 to 128 BatchItem messages, each behind its length as a varint, and 256 KiB at most. They are no repeated field, so that a
@@ -321,6 +325,26 @@ pub struct BatchResults {
     /// One for each item, in their order, with 1 MiB of values at most.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<ItemResult>,
+    /// Multi-leader namespaces: each committed item is in one of these.
+    #[prost(message, repeated, tag = "2")]
+    pub operations: ::prost::alloc::vec::Vec<BatchOperation>,
+}
+/// The writes of a batch that one multi-leader replica has applied together.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BatchOperation {
+    /// Their places in the batch, one byte each.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub items: ::prost::bytes::Bytes,
+    /// A token that covers them. The client adds it to the session of each.
+    #[prost(string, tag = "2")]
+    pub session: ::prost::alloc::string::String,
+    /// As in Receipt.
+    #[prost(string, tag = "3")]
+    pub op_id: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "4")]
+    pub acks: u32,
+    #[prost(uint32, tag = "5")]
+    pub hinted: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ItemResult {

@@ -9,12 +9,12 @@ mod generated;
 pub mod batch;
 
 pub use generated::{
-    BatchItem, BatchRequest, BatchResults, BeginRequest, Cell, CrdtRequest, DeleteRequest, Elements, Empty, GetRequest,
-    GetRowRequest, IndexRequest, ItemResult, Key, KeyList, ListRowsRequest, Login, Lookup, Member, Members, MergeState,
-    NotOwner, Page, Partition, PartitionMap, PutRequest, PutRowRequest, RangeRequest, Receipt, Record, Request,
-    Response, Row, RowKey, Rows, Seat, Siblings, SqlRequest, Stamp, TableColumn, TableRows, Tablet, Transaction,
-    Version, crdt_request::Op as CrdtOp, item_result::Effect as ItemEffect, merge_state::Kind as MergeKind,
-    request::Call, response::Result as Outcome,
+    BatchItem, BatchOperation, BatchRequest, BatchResults, BeginRequest, Cell, CrdtRequest, DeleteRequest, Elements,
+    Empty, GetRequest, GetRowRequest, IndexRequest, ItemResult, Key, KeyList, ListRowsRequest, Login, Lookup, Member,
+    Members, MergeState, NotOwner, Page, Partition, PartitionMap, PutRequest, PutRowRequest, RangeRequest, Receipt,
+    Record, Request, Response, Row, RowKey, Rows, Seat, Siblings, SqlRequest, Stamp, TableColumn, TableRows, Tablet,
+    Transaction, Version, crdt_request::Op as CrdtOp, item_result::Effect as ItemEffect,
+    merge_state::Kind as MergeKind, request::Call, response::Result as Outcome,
 };
 
 use crate::{
