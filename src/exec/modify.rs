@@ -51,12 +51,19 @@ impl<'a> Layout<'a> {
     /// The writes of a new row. `values` has one value per stored position (NULL for dropped columns); `row_id` is used by
     /// tables without a primary key.
     pub fn insert(&self, values: &[Value], row_id: i64) -> Result<Vec<Write>> {
-        self.check_not_null(values)?;
-        let key = self.row_key(values, row_id)?;
         let mut writes = Vec::with_capacity(1 + self.table.indexes.len());
-        self.index_entries(&key, values, |entry, value| writes.push(Write { key: entry, kind: value }))?;
-        writes.insert(0, Write { key, kind: WriteKind::Insert(self.encode_checked(values)?) });
+        self.insert_into(values, row_id, &mut writes)?;
         Ok(writes)
+    }
+
+    /// Appends those writes, of which the row's own is the first.
+    #[inline]
+    pub fn insert_into(&self, values: &[Value], row_id: i64, writes: &mut Vec<Write>) -> Result<()> {
+        self.check_not_null(values)?;
+        let (key, first) = (self.row_key(values, row_id)?, writes.len());
+        self.index_entries(&key, values, |entry, value| writes.push(Write { key: entry, kind: value }))?;
+        writes.insert(first, Write { key, kind: WriteKind::Insert(self.encode_checked(values)?) });
+        Ok(())
     }
 
     /// The writes that remove the row at `key`, which holds `old`.
@@ -128,16 +135,17 @@ impl<'a> Layout<'a> {
 
     /// The user key of a row.
     pub fn row_key(&self, values: &[Value], row_id: i64) -> Result<Vec<u8>> {
-        let mut columns = Vec::with_capacity(32);
+        let mut draft = KeyDraft::new(24);
         match &self.table.primary_key {
-            None => encode_part(&Value::Int8(row_id), DataType::of(TypeKind::Int8), &mut columns),
+            None => encode_part(&Value::Int8(row_id), DataType::of(TypeKind::Int8), &mut draft.0),
             Some(_) => {
                 for position in self.table.key_positions() {
-                    encode_part(&values[position], self.types[position], &mut columns);
+                    encode_part(&values[position], self.types[position], &mut draft.0);
                 }
             }
         }
-        self.primary_key_from(&columns)
+        let bucket = key::partition_of(self.table.partition_key(draft.columns()), self.buckets);
+        draft.finish(self.table, IndexId::PRIMARY, bucket)
     }
 
     /// The user key of the row whose encoded key columns are given.
@@ -204,8 +212,8 @@ impl<'a> Layout<'a> {
         let Some((_, _, row_partition, primary_key)) = key::split(row_key) else {
             return Err(Error::internal("row key without a prefix"));
         };
-        let (mut columns, is_distinct) = self.key_columns(index, values)?;
-        let partition = if index.is_global() { self.global_bucket(index, &columns) } else { row_partition };
+        let (mut draft, is_distinct) = self.key_columns(index, values)?;
+        let partition = if index.is_global() { self.global_bucket(index, draft.columns()) } else { row_partition };
         // The primary key is in the value of every unique entry, so that readers treat them alike.
         let mut value = if index.unique { primary_key.to_vec() } else { Vec::new() };
         if !index.include.is_empty() {
@@ -215,18 +223,18 @@ impl<'a> Layout<'a> {
             value.extend(row::encode(0, &included, &types));
         }
         if index.is_immediate() && !is_distinct {
-            return Ok((assemble(self.table, index.id, partition, &columns)?, WriteKind::Insert(value)));
+            return Ok((draft.finish(self.table, index.id, partition)?, WriteKind::Insert(value)));
         }
-        columns.extend_from_slice(primary_key);
-        Ok((assemble(self.table, index.id, partition, &columns)?, WriteKind::Put(value)))
+        draft.0.extend_from_slice(primary_key);
+        Ok((draft.finish(self.table, index.id, partition)?, WriteKind::Put(value)))
     }
 
     /// The key of a row's entry in a local index that is not unique, however long it is. It may be too long to be stored.
     pub fn long_index_entry(&self, index: &Index, row_key: &[u8], values: &[Value]) -> Result<Vec<u8>> {
         let (_, _, bucket, primary_key) =
             key::split(row_key).ok_or_else(|| Error::internal("row key without a prefix"))?;
-        let (columns, _) = self.key_columns(index, values)?;
-        Ok([&key::prefix(self.table.storage, index.id, bucket)[..], &columns, primary_key].concat())
+        let (draft, _) = self.key_columns(index, values)?;
+        Ok([&key::prefix(self.table.storage, index.id, bucket)[..], draft.columns(), primary_key].concat())
     }
 
     /// What the entries of all rows that collide with this one in a unique index begin with. That is the whole key of the entry
@@ -235,9 +243,9 @@ impl<'a> Layout<'a> {
         if !self.meets_predicate(index, values)? {
             return Ok(None);
         }
-        let (columns, is_distinct) = self.key_columns(index, values)?;
-        let partition = self.global_bucket(index, &columns);
-        (!is_distinct).then(|| assemble(self.table, index.id, partition, &columns)).transpose()
+        let (draft, is_distinct) = self.key_columns(index, values)?;
+        let partition = self.global_bucket(index, draft.columns());
+        (!is_distinct).then(|| draft.finish(self.table, index.id, partition)).transpose()
     }
 
     /// A key in a unique index that all nodes compute alike, and whose lock can stand for all of its values.
@@ -266,8 +274,8 @@ impl<'a> Layout<'a> {
     }
 
     /// The encoded key columns of an index, and whether a NULL makes them distinct from all others.
-    fn key_columns(&self, index: &Index, values: &[Value]) -> Result<(Vec<u8>, bool)> {
-        let mut columns = Vec::with_capacity(48);
+    fn key_columns(&self, index: &Index, values: &[Value]) -> Result<(KeyDraft, bool)> {
+        let mut draft = KeyDraft::new(40);
         let mut null = false;
         index.require_current_keys()?;
         for part in &index.columns {
@@ -284,9 +292,9 @@ impl<'a> Layout<'a> {
                 check_text_length(self.table, value, data_type)?;
             }
             null |= matches!(value, Value::Null);
-            key::encode_value(value, data_type, part.descending, part.nulls_first, &mut columns);
+            key::encode_value(value, data_type, part.descending, part.nulls_first, &mut draft.0);
         }
-        Ok((columns, null && !index.nulls_not_distinct))
+        Ok((draft, null && !index.nulls_not_distinct))
     }
 
     #[inline]
@@ -360,6 +368,35 @@ fn check_key_length(table: &Table, length: usize) -> Result<()> {
         .with_hint("Index a shorter column, or a hash of the value."));
     }
     Ok(())
+}
+
+/// A user key whose columns are encoded in place, behind room for its prefix.
+struct KeyDraft(Vec<u8>);
+
+impl KeyDraft {
+    /// Buffers count a key by its length, so it may not keep more unused memory than this.
+    const SPARE_BYTES_MAX: usize = 48;
+
+    #[inline]
+    fn new(column_bytes: usize) -> KeyDraft {
+        let mut bytes = Vec::with_capacity(key::PREFIX_BYTES + column_bytes);
+        bytes.extend_from_slice(&[0; key::PREFIX_BYTES]);
+        KeyDraft(bytes)
+    }
+
+    #[inline]
+    fn columns(&self) -> &[u8] {
+        &self.0[key::PREFIX_BYTES..]
+    }
+
+    #[inline]
+    fn finish(self, table: &Table, index: IndexId, bucket: PartitionId) -> Result<Vec<u8>> {
+        let mut bytes = self.0;
+        check_key_length(table, bytes.len())?;
+        bytes[..key::PREFIX_BYTES].copy_from_slice(&key::prefix(table.storage, index, bucket));
+        bytes.shrink_to(bytes.len() + Self::SPARE_BYTES_MAX);
+        Ok(bytes)
+    }
 }
 
 fn assemble(table: &Table, index: IndexId, partition: PartitionId, columns: &[u8]) -> Result<Vec<u8>> {

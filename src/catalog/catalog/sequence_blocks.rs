@@ -259,14 +259,22 @@ impl SequenceBlocks {
     }
 
     /// The next value of the node's block.
-    pub fn take(&self, sequence: &Sequence, validity: Validity) -> Option<i64> {
+    #[cfg(test)]
+    fn take(&self, sequence: &Sequence, validity: Validity) -> Option<i64> {
+        self.take_many(sequence, validity, 1).map(|run| run.first)
+    }
+
+    /// The same for at least one value, and up to `wanted`.
+    pub fn take_many(&self, sequence: &Sequence, validity: Validity, wanted: u32) -> Option<SequenceRun> {
         let mut entries = self.entries();
         let block = entries.get_mut(&sequence.counter()).filter(|entry| !entry.is_claimed)?.block.as_mut()?;
         if block.left == 0 || block.options != sequence.options || !block.is_valid(validity) {
             return None;
         }
-        (block.value.last_value, block.left) = (block.value.last_value + block.options.increment, block.left - 1);
-        Some(block.value.last_value)
+        let (count, increment) = (block.left.min(wanted.max(1).into()), block.options.increment);
+        let run = SequenceRun { first: block.value.last_value + increment, count, increment };
+        (block.value.last_value, block.left) = (run.last(), block.left - count);
+        Some(run)
     }
 
     /// Gives out up to `count` values for any node, if this version of the counter has reserved the node's block. The result is the

@@ -25,7 +25,7 @@ use crate::{
         plan::{Insert, Node},
     },
 };
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 /// Statements of a transaction whose single rows without a primary key are put near its other rows.
 const NEARBY_STATEMENTS_MAX: u32 = 16;
@@ -67,18 +67,18 @@ async fn insert_rows(
     let table = &insert.table;
     let layout = layout(&catalog, table)?;
     let (mut rows, mut returned) = (0, Kept::for_change(execution.connection, insert.returning.is_some()));
-    while let Some(batch) = input.next(execution).await? {
-        for row in 0..batch.rows {
-            let values = stored_values(table, &batch, row);
-            let row_id = match batch.rows {
+    // RETURNING needs columns. With dropped columns, the rows are narrower than the table.
+    let cell_width = insert.returning.is_none().then_some(table.columns.len());
+    let mut writes = Vec::with_capacity(1 + table.indexes.len());
+    while let Some(chunk) = Chunk::next(input, execution, cell_width).await? {
+        for row in 0..chunk.rows() {
+            let row_id = match chunk.rows() {
                 1 => row_id_nearby(execution, table, &layout, &catalog)?,
                 _ => execution.connection.core.row_id(table),
             };
-            let writes = layout.insert(&values, row_id)?;
+            layout.insert_into(&chunk.stored_values(table, row), row_id, &mut writes)?;
             count_row(execution, &catalog, table, &writes);
-            for write in writes {
-                outlet.push(write, 0)?;
-            }
+            outlet.push_row(table, &mut writes)?;
             if let Outlet::Many(loader) = outlet
                 && loader.is_full()
             {
@@ -88,9 +88,9 @@ async fn insert_rows(
                 execution.connection.core.shard.env().yield_if_needed().await;
             }
         }
-        rows += batch.rows as u64;
-        if let Some(project) = &insert.returning {
-            returned.push_projected(execution, project, &batch, context).await?;
+        rows += chunk.rows() as u64;
+        if let (Some(project), Chunk::Columns(batch)) = (&insert.returning, &chunk) {
+            returned.push_projected(execution, project, batch, context).await?;
         }
     }
     Ok((rows, returned))
@@ -164,6 +164,25 @@ impl Outlet {
         Ok(())
     }
 
+    /// Takes the writes of one row, whose own is the first. The entries of local indexes go to its tablet without being routed.
+    fn push_row(&mut self, table: &Table, writes: &mut Vec<Write>) -> Result<()> {
+        let Outlet::Few(pending) = self else { return writes.drain(..).try_for_each(|write| self.push(write, 0)) };
+        let is_local = |write: &Write| {
+            key::split(&write.key).and_then(|(_, index, ..)| table.index(index)).is_some_and(|it| !it.is_global())
+        };
+        let (mut of_row, mut is_full) = (None, false);
+        for write in writes.drain(..) {
+            let tablet = match of_row {
+                Some(tablet) if is_local(&write) => tablet,
+                _ => pending.tablet_of(&write)?,
+            };
+            debug_assert_eq!(pending.tablet_of(&write).ok(), Some(tablet));
+            of_row.get_or_insert(tablet);
+            is_full |= pending.push_to(tablet, write);
+        }
+        if is_full { self.begin_load() } else { Ok(()) }
+    }
+
     /// Adds a write of a line of COPY, or of line 0.
     pub fn push(&mut self, write: Write, line: u64) -> Result<()> {
         match self {
@@ -210,6 +229,48 @@ impl InsertInput<'_> {
                 }
                 Ok(batch)
             }
+        }
+    }
+}
+
+/// Some rows of an [`InsertInput`].
+enum Chunk {
+    Columns(Batch),
+    /// So many rows of VALUES, one after the other. They are encoded without a copy into columns and back.
+    Cells(usize, Vec<Value>),
+}
+
+impl Chunk {
+    /// Gives cells if the rows of VALUES have `cell_width` values.
+    async fn next(
+        input: &mut InsertInput<'_>,
+        execution: &mut Execution<'_>,
+        cell_width: Option<usize>,
+    ) -> Result<Option<Chunk>> {
+        match input {
+            InsertInput::Values { rows, context, .. }
+                if rows.first().is_some_and(|row| Some(row.len()) == cell_width) =>
+            {
+                let all = *rows;
+                let (count, values) = execution.evaluate(|| sql::execute::value_rows(all, context)).await?;
+                *rows = &all[count..];
+                Ok(Some(Chunk::Cells(count, values)))
+            }
+            _ => Ok(input.next(execution).await?.map(Chunk::Columns)),
+        }
+    }
+
+    fn rows(&self) -> usize {
+        match self {
+            Chunk::Columns(batch) => batch.rows,
+            Chunk::Cells(rows, _) => *rows,
+        }
+    }
+
+    fn stored_values(&self, table: &Table, row: usize) -> Cow<'_, [Value]> {
+        match self {
+            Chunk::Columns(batch) => Cow::Owned(stored_values(table, batch, row)),
+            Chunk::Cells(_, values) => Cow::Borrowed(&values[row * table.columns.len()..][..table.columns.len()]),
         }
     }
 }

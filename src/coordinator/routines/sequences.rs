@@ -7,7 +7,7 @@ use crate::{
         sequence::{Sequence, SequenceRun, SequenceValue},
     },
     coordinator::{
-        execution::sequences::{current_state, exhausted, next_values, sequence_changes::set_value, take_value},
+        execution::sequences::{current_state, exhausted, next_values, sequence_changes::set_value, take_values},
         state::{connection::Connection, drawn::SessionSequences},
     },
     error::{Error, Result},
@@ -24,20 +24,19 @@ impl SessionSequences {
             SequenceCall::Next { oid, checks_privileges, wanted } => {
                 let any_of = if checks_privileges { &[Privileges::USAGE, Privileges::UPDATE][..] } else { &[] };
                 let sequence = find_writable(connection, oid, any_of, "nextval()")?;
-                let value = match take_value(core, &sequence, is_for_multi) {
-                    Some(value) => value,
-                    None if sequence.schema == TEMPORARY_SCHEMA => next_temporary(connection, &sequence)?,
+                let run = match take_values(core, &sequence, is_for_multi, wanted) {
+                    Some(run) => run,
+                    None if sequence.schema == TEMPORARY_SCHEMA => {
+                        SequenceRun::of(next_temporary(connection, &sequence)?)
+                    }
                     // Boxed: every value would have to have room for a transaction.
-                    None => match boxed(next_values(connection, sequence, is_for_multi, wanted)).await? {
-                        SequenceRun { first, count: 1, .. } => first,
-                        run => {
-                            self.remember((oid, run.last()), true, || connection.catalog());
-                            return Ok(Value::Record([run.first, run.count, run.increment].map(Value::Int8).into()));
-                        }
-                    },
+                    None => boxed(next_values(connection, sequence, is_for_multi, wanted)).await?,
                 };
-                self.remember((oid, value), true, || connection.catalog());
-                Value::Int8(value)
+                self.remember((oid, run.last()), true, || connection.catalog());
+                match run.count {
+                    1 => Value::Int8(run.first),
+                    count => Value::Record([run.first, count, run.increment].map(Value::Int8).into()),
+                }
             }
             SequenceCall::Current(oid) => {
                 let sequence = find(connection, oid, &to_read)?;

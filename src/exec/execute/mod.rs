@@ -59,6 +59,7 @@ mod sample;
 pub(crate) mod search_join;
 mod seen_rows;
 mod set_functions;
+mod simple_values;
 mod sort;
 mod source;
 pub mod spill;
@@ -79,6 +80,7 @@ mod tests;
 pub use keys::compare_keys;
 pub use measure::{Clock, Measured, Measurements, Sent, SubplanMeasurements, TabletMeasured};
 pub use types::output_types;
+pub use value_draws::value_rows;
 pub use values::values;
 
 use crate::{

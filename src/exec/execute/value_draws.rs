@@ -1,9 +1,9 @@
-//! Rows of VALUES that draw from sequences. The draws of many rows are made together, so an ordered sequence needs one call for them.
+//! Computes rows of VALUES. Their draws from a sequence are made together, so that one call serves many rows.
 //!
 //! A draw is put off until something could tell: an expression that asks the session, an error, or the end of the batch. So the rows
 //! get the same values as one by one, and no value is drawn for a row that is not reached.
 
-use super::values::VALUE_UNITS;
+use super::{simple_values::simple_value, values::VALUE_UNITS};
 use crate::{
     base::{
         batch::{Batch, value_bytes},
@@ -21,6 +21,8 @@ use crate::{
 
 /// The most sequences whose draws are put off at once.
 const SEQUENCES_MAX: usize = 16;
+/// Of long rows only the first are computed, so there need not be room for all.
+const RESERVED_CELLS_MAX: usize = 4096;
 
 /// An expression that is the next value of a sequence, as an integer.
 #[derive(Clone, Copy, PartialEq)]
@@ -45,12 +47,6 @@ impl Draw {
     }
 }
 
-/// Whether an expression is a draw that can be put off.
-#[inline]
-pub(super) fn draws(expr: &Expr) -> bool {
-    Draw::of(expr).is_some()
-}
-
 fn may_see_draws(expr: &Expr) -> bool {
     let asks_session = |part: &Expr| match part {
         Expr::Call { function, .. } => function.runs_on_coordinator() || function.sleeps(),
@@ -58,21 +54,24 @@ fn may_see_draws(expr: &Expr) -> bool {
         Expr::Subplan { .. } | Expr::Correlated { .. } => true,
         _ => false,
     };
-    !matches!(expr, Expr::Literal { .. } | Expr::Parameter { .. }) && any(expr, &asks_session)
+    any(expr, &asks_session)
 }
 
 /// The values of some rows, one after the other.
-#[derive(Default)]
 struct Cells<'a> {
     values: Vec<Value>,
     /// For each sequence, the places in `values` that wait for it.
     waiting: Vec<(Draw, &'a Expr, Vec<usize>)>,
+    /// A single row gains nothing by putting its draws off.
+    shares_draws: bool,
 }
 
 impl<'a> Cells<'a> {
     /// Adds the value of an expression, and returns its size.
     fn push(&mut self, expr: &'a Expr, context: &Context) -> Result<usize> {
-        let value = if let Some(draw) = Draw::of(expr) {
+        let value = if let Some(value) = simple_value(expr, context) {
+            value
+        } else if let Some(draw) = Draw::of(expr).filter(|_| self.shares_draws) {
             self.put_off(draw, expr, context)?;
             Value::Int8(0)
         } else {
@@ -115,26 +114,19 @@ impl<'a> Cells<'a> {
     }
 }
 
-/// Adds rows to a batch that has so many bytes: all of them, or the first ones if they are long.
-pub(super) fn with_shared_draws(
-    mut batch: Batch,
-    mut bytes: usize,
-    rows: &[Vec<Expr>],
-    context: &Context,
-) -> Result<Batch> {
-    let mut cells = Cells::default();
-    for rows in rows.chunks(BATCH_ROWS) {
-        let mut count = 0;
-        while count < rows.len() && bytes <= COMPUTED_BYTES_MAX {
-            for expr in &rows[count] {
-                bytes += cells.push(expr, context)?;
-            }
-            fiber::charge(VALUE_UNITS * rows[count].len());
-            count += 1;
+/// Computes rows of constant expressions: all of them, or the first ones if they are long. Returns their number, and their values one
+/// after the other.
+pub fn value_rows(rows: &[Vec<Expr>], context: &Context) -> Result<(usize, Vec<Value>)> {
+    let cells_max = rows.len() * rows.first().map_or(0, Vec::len);
+    let values = Vec::with_capacity(cells_max.min(RESERVED_CELLS_MAX));
+    let (mut cells, mut count, mut bytes) = (Cells { values, waiting: Vec::new(), shares_draws: rows.len() > 1 }, 0, 0);
+    while count < rows.len() && bytes <= COMPUTED_BYTES_MAX {
+        for expr in &rows[count] {
+            bytes += cells.push(expr, context)?;
         }
-        cells.draw(context)?;
-        let mut values = cells.values.drain(..);
-        rows[..count].iter().for_each(|row| batch.push_row(values.by_ref().take(row.len())));
+        fiber::charge(VALUE_UNITS * rows[count].len());
+        count += 1;
     }
-    Ok(batch)
+    cells.draw(context)?;
+    Ok((count, cells.values))
 }

@@ -1,26 +1,19 @@
 //! Literal rows.
 
-use super::{
-    Step,
-    operator::Environment,
-    value_draws::{draws, with_shared_draws},
-};
+use super::{Step, operator::Environment, value_draws::value_rows};
 use crate::{
-    base::{
-        batch::{Batch, value_bytes},
-        fiber,
-        limits::{BATCH_ROWS, COMPUTED_BYTES_MAX},
-        types::DataType,
-    },
+    base::{batch::Batch, fiber, limits::BATCH_ROWS, types::DataType},
     error::Result,
     sql::{
-        expr::{Context, Expr, constant},
+        expr::{Context, Expr},
         plan::expressions::effects,
     },
 };
 
 /// Work of one value, in the units of [`fiber::charge`].
 pub(super) const VALUE_UNITS: usize = 50;
+/// The same for adding it to a column.
+const COPY_UNITS: usize = 10;
 
 pub(crate) struct Values {
     rows: Vec<Vec<Expr>>,
@@ -49,18 +42,11 @@ impl Values {
 /// Rows of constant expressions as a batch: all of them, or the first ones if they are long.
 pub fn values(rows: &[Vec<Expr>], types: &[DataType], context: &Context) -> Result<Batch> {
     let mut batch = Batch::new(types.iter().copied());
-    let mut bytes = 0;
-    for (place, row) in rows.iter().enumerate() {
-        if place + 1 < rows.len() && row.iter().any(draws) {
-            return with_shared_draws(batch, bytes, &rows[place..], context);
-        }
-        let values = row.iter().map(|expr| constant(expr, context)).collect::<Result<Vec<_>>>()?;
-        bytes += values.iter().map(value_bytes).sum::<usize>();
-        fiber::charge(VALUE_UNITS * values.len());
-        batch.push_row(values);
-        if bytes > COMPUTED_BYTES_MAX {
-            break;
-        }
+    let (count, values) = value_rows(rows, context)?;
+    let mut values = values.into_iter();
+    for row in &rows[..count] {
+        batch.push_row(values.by_ref().take(row.len()));
+        fiber::charge(COPY_UNITS * row.len());
     }
     Ok(batch)
 }

@@ -10,6 +10,7 @@ use super::{
     failure::{conflict, gone},
     gate::Gate,
     long_values::Splitter,
+    new_rows::NewRows,
     pending::{Pending, key_hash},
     record::Encoder,
     row_change::is_committed,
@@ -35,7 +36,7 @@ use crate::{
 };
 use std::{iter::once, mem, rc::Rc, time::Duration};
 
-/// Writes of a single statement that are checked pair by pair for the same key; more go through a transaction's buffer.
+/// Writes of a single statement that are checked pair by pair for the same key; more go through `new_rows.rs` or a buffer.
 pub(super) const SHORT_COMMIT_WRITES_MAX: usize = 8;
 /// How often a commit without locks waits for others. A hot row always has one pending, and only its lock stops them.
 const COMMIT_WAITS_MAX: usize = 4;
@@ -81,6 +82,11 @@ impl Transactions {
         self.0.lsm.throttle().await;
         let is_outdated = || follows_locks && self.0.state.borrow().fences.outdates(snapshot, tables);
         if !is_short_commit(&writes) {
+            if let Some(rows) = NewRows::of(self, snapshot, &mut writes, tables)
+                && let Some(ticket) = boxed(rows.commit(follows_locks)).await?
+            {
+                return self.applied(ticket).await.map(Whole::Committed);
+            }
             let is_kept_off = self.is_locked(snapshot, &writes) || self.is_closed(snapshot, &writes)?;
             if is_kept_off || is_outdated() || self.check_tables(None, tables)?.is_some() {
                 return Ok(Whole::Locked(writes));
@@ -348,7 +354,7 @@ impl Transactions {
             return Err(super::out_of_timestamps().into());
         }
         self.check_epoch()?;
-        Splitter(self).split(&mut changes, &self.0.state.borrow().pending, transaction);
+        Splitter(self).split(&mut changes, &self.0.state.borrow(), transaction);
         let at = self.draw();
         let appended = {
             let mut record = self.0.record.borrow_mut();

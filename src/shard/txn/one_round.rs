@@ -17,9 +17,11 @@ use super::{
     Broken, Failure, TableUse, TableUses, Transactions,
     buffer::Own,
     failure::{conflict, gone},
+    new_rows::NewRows,
 };
 use crate::{
     base::{
+        boxed::boxed,
         ids::{TabletId, TransactionId},
         time::Timestamp,
         write::Write,
@@ -82,7 +84,7 @@ impl Transactions {
         &self,
         transaction: TransactionId,
         snapshot: Timestamp,
-        (writes, tables): (Vec<Write>, &TableUses),
+        (mut writes, tables): (Vec<Write>, &TableUses),
         mut participants: Vec<TabletId>,
     ) -> Result<Timestamp, Failure> {
         self.check_accepts()?;
@@ -98,6 +100,14 @@ impl Transactions {
         let writer = self.begin(transaction, 0, snapshot, Some(Duration::ZERO))?.using(tables);
         // A handover leaves it out: the call is sent again, with its writes.
         writer.open(&mut self.0.state.borrow_mut())?.has_session = false;
+        if let Some(rows) = NewRows::of(self, snapshot, &mut writes, &tables.uses) {
+            self.0.journal.room().await;
+            let appended = self.0.env.timeout(WRITE_MAX, boxed(rows.prepare(&writer, &participants))).await;
+            let appended = appended.unwrap_or_else(|| Err(conflict())).inspect_err(|_| self.abort_open(transaction));
+            if let Some((proposed, end)) = appended? {
+                return self.prepared(proposed, end).await;
+            }
+        }
         let prepared = match self.0.env.timeout(WRITE_MAX, self.write(&writer, writes, &tables.uses)).await {
             Some(Ok(())) => self.prepare(transaction, participants).await,
             Some(Err(failure)) => Err(failure),

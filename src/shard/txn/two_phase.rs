@@ -15,7 +15,7 @@
 
 use super::{
     Broken, Failure, Transactions,
-    applying::Work,
+    applying::{Changes, Work},
     failure::{conflict, gone},
     follower::Found,
     long_values::Splitter,
@@ -78,7 +78,12 @@ impl Transactions {
         self.0.journal.room().await;
         self.check_accepts()?;
         let (proposed, end) =
-            self.prepare_now(transaction, participants).inspect_err(|_| self.abort_open(transaction))?;
+            self.prepare_now(transaction, participants, None).inspect_err(|_| self.abort_open(transaction))?;
+        self.prepared(proposed, end).await
+    }
+
+    /// Waits until a prepare record is durable.
+    pub(super) async fn prepared(&self, proposed: Timestamp, end: LogPosition) -> Result<Timestamp, Failure> {
         if !self.is_broken(Broken::AcknowledgesBeforeSync) {
             self.0.journal.durable(end).await?;
             self.note_confirmed_at(proposed);
@@ -87,10 +92,12 @@ impl Transactions {
         Ok(proposed)
     }
 
-    fn prepare_now(
+    /// Appends the prepare record. `checked` are the changes of a transaction that has buffered none (`new_rows.rs`).
+    pub(super) fn prepare_now(
         &self,
         transaction: TransactionId,
         participants: Vec<TabletId>,
+        checked: Option<Changes>,
     ) -> Result<(Timestamp, LogPosition), Failure> {
         // Neither a follower nor recovery would accept the record.
         if participants.len() > PARTICIPANTS_MAX {
@@ -106,8 +113,8 @@ impl Transactions {
         self.0.changed.add(&open.written);
         let proposed = reserved.map_or_else(|| self.draw(), |(at, _)| at);
         let versions: Vec<Timestamp> = open.spilled.iter().map(|(_, version)| *version).collect();
-        let (mut changes, locked) = (open.buffer.into_writes(), open.locked.into_keys());
-        Splitter(self).split(&mut changes, &state.pending, Some(transaction));
+        let (mut changes, locked) = (checked.unwrap_or_else(|| open.buffer.into_writes()), open.locked.into_keys());
+        Splitter(self).split(&mut changes, &state, Some(transaction));
         let start = self.0.journal.end();
         let appended = {
             let mut record = self.0.record.borrow_mut();
@@ -198,7 +205,7 @@ impl Transactions {
     pub fn decide_now(&self, transaction: TransactionId, decision: Decision) -> Result<Option<LogPosition>, Failure> {
         self.check_leads()?;
         let prepared = self.0.state.borrow_mut().prepared.remove(&transaction);
-        let Some(prepared) = prepared else { return self.decide_unprepared(transaction, decision) };
+        let Some(mut prepared) = prepared else { return self.decide_unprepared(transaction, decision) };
         let appended = {
             let mut record = self.0.record.borrow_mut();
             Encoder::decided(&mut record, transaction, decision);
@@ -221,7 +228,7 @@ impl Transactions {
             Decision::Commit(at) => {
                 // Another participant may have proposed it, on another node: what is drawn from now on is later.
                 self.0.sequencer.saw(at);
-                self.0.state.borrow_mut().deletions.note(prepared.deleted, at);
+                self.0.state.borrow_mut().deletions.note(std::mem::take(&mut prepared.deleted), at);
                 self.resolve(&prepared.versions, Resolution::Committed(at));
                 // Not in log order, so the mark stays where it is: a restart applies the record again.
                 self.0.lsm.apply(pairs(&prepared.pending.changes), at, applied);

@@ -45,15 +45,15 @@ pub(super) fn blocks(shard: &Shard) -> &SequenceBlocks {
     shard.sequencer().shared().sequence_blocks()
 }
 
-/// The next value, if the node's block has one. `is_for_multi` says that the statement uses only multi-leader tables.
-pub fn take_value(core: &Core, sequence: &Sequence, is_for_multi: bool) -> Option<i64> {
+/// Up to `wanted` values, if the node's block has any. `is_for_multi` says that the statement uses only multi-leader tables.
+pub fn take_values(core: &Core, sequence: &Sequence, is_for_multi: bool, wanted: u32) -> Option<SequenceRun> {
     let validity = match core.shard.router().has_other_nodes() {
         false => Validity::Any,
         true if sequence.options.is_ordered => return None,
         true if is_for_multi => Validity::LeasedOrCutOff(core.shard.env().now()),
         true => Validity::Leased(core.shard.env().now()),
     };
-    blocks(&core.shard).take(sequence, validity)
+    blocks(&core.shard).take_many(sequence, validity, wanted)
 }
 
 /// Undoes the draws of values that no statement has seen, which followed `kept`. It does nothing if others have drawn between or after
@@ -87,7 +87,7 @@ enum Reserved {
     Altered(u64),
 }
 
-/// The next value, or up to `wanted` ones of an ordered sequence. It renews the lease or reserves a block if necessary, and waits
+/// At least one value, and up to `wanted`. It renews the lease or reserves a block if necessary, and waits
 /// for an ALTER SEQUENCE that is not committed.
 pub async fn next_values(
     connection: &Connection,
@@ -99,8 +99,8 @@ pub async fn next_values(
     let (mut began, mut awaited) = (core.shard.env().now(), None);
     loop {
         super::plan::pinned::check_sequence(connection, &sequence)?;
-        if let Some(value) = take_value(core, &sequence, is_for_multi) {
-            return Ok(SequenceRun::of(value));
+        if let Some(run) = take_values(core, &sequence, is_for_multi, wanted) {
+            return Ok(run);
         }
         let attempt = async {
             if shared_blocks::applies(&core.shard, &sequence) {

@@ -22,7 +22,7 @@ use crate::{
     catalog::{Catalog, Table},
     error::{Effect, Result},
     rpc::{Interrupt, calls},
-    txn::{Expected, TableUse},
+    txn::{Expected, TableUse, Transactions, new_rows},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -144,6 +144,17 @@ impl WriteBatch {
             && sum(|pending| pending.bytes) <= BATCH_BYTES
     }
 
+    /// Whether nothing was sent, and each of several tablets gets a few writes, or new rows that it can prepare in one step.
+    fn is_spread_new_rows(&self, transactions: &Transactions) -> bool {
+        let (batches, others): (Vec<&Pending>, Vec<&Pending>) =
+            self.pending.values().partition(|pending| new_rows::is_batch(transactions, &pending.writes));
+        !self.sent
+            && !batches.is_empty()
+            && self.pending.len() > 1
+            && others.iter().map(|pending| pending.writes.len()).sum::<usize>() <= OPTIMISTIC_WRITES_MAX
+            && self.pending.values().map(|pending| pending.bytes).sum::<usize>() <= BATCH_BYTES
+    }
+
     /// The only tablet, if nothing was sent and all writes go to one.
     fn only_tablet(&self) -> Option<TabletId> {
         match (self.sent, self.pending.len()) {
@@ -251,7 +262,7 @@ impl Transaction {
     }
 
     async fn commit_in_one_round(&mut self, batch: &WriteBatch, interrupt: Interrupt<'_>) -> Result<Option<Timestamp>> {
-        if !batch.is_small_and_spread() {
+        if !batch.is_small_and_spread() && !batch.is_spread_new_rows(self.kv.router().tablets().own()) {
             return Ok(None);
         }
         let snapshot = self.view().snapshot;

@@ -2,6 +2,7 @@
 
 mod caching;
 mod cleanup;
+mod clusters;
 mod conflicts;
 mod crash;
 mod damage;
@@ -12,6 +13,7 @@ mod hints;
 mod long;
 mod memory;
 mod model;
+mod newest_many;
 mod sample;
 mod seek;
 pub(crate) mod segments;
