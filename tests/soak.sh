@@ -20,7 +20,7 @@ shortcuts() {
   tests+=(cancelled_under_faults a_replica_stays_exactly)
   tests+=(change_their_replication_under_faults)
   tests+=(rules_and_losers_hold_under_faults)
-  tests+=(any_zone_is_lost_under_faults)
+  tests+=(any_zone_is_lost_under_faults long_values_outlast_faults)
   scenarios "$1" "$2" "${tests[@]}"
 }
 

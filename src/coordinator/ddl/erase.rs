@@ -18,7 +18,6 @@ use crate::{
     coordinator::{execution::Execution, jobs::lost_tablets::has_lost_rows, state::connection::Connection},
     error::{Error, Result},
     kv::Transaction,
-    tablet::TabletSet,
     txn::Broken,
 };
 use std::time::Duration;
@@ -32,12 +31,11 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// Rewrites the rows of these tables. It warns of each table whose dropped columns stay.
 pub async fn erase_dropped_columns(execution: &mut Execution<'_>, tables: Vec<TableId>) -> Result<()> {
     let connection = &mut *execution.connection;
-    let env = connection.core.shard.env().clone();
-    let (began, mut has_dropped_indexes) = (env.now(), false);
+    let mut with_dropped_indexes = Vec::new();
     for id in tables {
         let table = connection.catalog().table(id).cloned();
         let Some(table) = table.filter(|table| table.columns.iter().any(is_dropped)) else { continue };
-        let mut erasure = Erasure { from: Vec::new(), limit: CHUNK_ROWS, rows: 0 };
+        let mut erasure = Erasure { from: Vec::new(), limit: CHUNK_ROWS };
         let (reason, hint) = match obstacle(connection, &table) {
             Some(obstacle) => obstacle,
             None => match erasure.run(connection, id).await {
@@ -47,7 +45,7 @@ pub async fn erase_dropped_columns(execution: &mut Execution<'_>, tables: Vec<Ta
                 }
                 Err(error) => return Err(error),
                 Ok(()) => {
-                    has_dropped_indexes |= erasure.rows > 0 && table.dropped_indexes().next().is_some();
+                    with_dropped_indexes.extend(table.dropped_indexes().next().map(|_| table.storage));
                     continue;
                 }
             },
@@ -55,15 +53,21 @@ pub async fn erase_dropped_columns(execution: &mut Execution<'_>, tables: Vec<Ta
         let message = format!("the dropped columns of \"{}\" are not erased: {reason}", table.name);
         connection.warning(Error::new(SqlState::WARNING, message).with_hint(hint));
     }
-    if !has_dropped_indexes {
+    if with_dropped_indexes.is_empty() {
         return Ok(());
     }
     // An index that was dropped with its column has the values too. The compaction removes it once the trees know of the drop.
-    let waiting = async {
-        env.sleep((began + TabletSet::DROP_DELAY).saturating_sub(env.now())).await;
-        Ok(())
-    };
-    connection.cancel.race(waiting).await
+    let control = connection.core.shard.control().clone();
+    let released = connection.cancel.race(control.release_indexes(&with_dropped_indexes)).await;
+    match released {
+        Err(error) if error.state() == SqlState::OBJECT_IN_USE => {
+            let message = format!("the values of dropped columns may remain: {}", error.message());
+            connection
+                .warning(Error::new(SqlState::WARNING, message).with_hint(error.hint().unwrap_or_default().to_owned()));
+            Ok(())
+        }
+        released => released,
+    }
 }
 
 /// The hidden columns of a multi-leader table count as dropped, but have no stored values.
@@ -74,7 +78,7 @@ fn is_dropped(column: &Column) -> bool {
 /// Why the rows of a table cannot be rewritten, and a hint.
 fn obstacle(connection: &Connection, table: &Table) -> Option<(&'static str, &'static str)> {
     if table.is_multi() {
-        // Without a conflict check, the rewritten row could win over a concurrent write.
+        // With a new stamp the rewritten row could win over a concurrent write, and with its old one it would count as damaged.
         let hint = "Change its replication to 'raft', run VACUUM FULL, and change it back.";
         return Some(("it is a multi-leader table", hint));
     }
@@ -94,7 +98,6 @@ struct Erasure {
     from: Vec<u8>,
     /// Rows of the next transaction. It shrinks after a conflict, so that a busy row holds up no others.
     limit: usize,
-    rows: usize,
 }
 
 impl Erasure {
@@ -147,7 +150,6 @@ impl Erasure {
             transaction = Transaction::begin_current(shard.kv()).await?;
         }
         if !writes.is_empty() {
-            self.rows += writes.len();
             let wait = if self.limit == 1 { connection.settings.limits().lock } else { Some(Duration::ZERO) };
             let tables = Vec::from_iter(transaction.table_use(table));
             if let Err(error) = cancel.race(transaction.write(tables, writes, wait)).await {

@@ -15,6 +15,7 @@ use crate::{
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
     rpc::{Router, calls},
+    tablet::TabletSet,
 };
 use futures_lite::future;
 use std::{
@@ -71,9 +72,8 @@ impl Compactions {
         request.databases.iter().for_each(|sent| tablets.clock().shared().advance_horizons(&decode(sent)));
         let running = job.clone();
         let work = async move {
-            let storages: Vec<StorageId> = request.storages.iter().copied().map(StorageId).collect();
             let compact = async {
-                running.outcome.replace(Some(tablets.vacuum((!request.all).then_some(&storages)).await));
+                running.outcome.replace(Some(run(&tablets, &request).await));
                 running.finished.set();
                 future::pending().await
             };
@@ -91,6 +91,26 @@ impl Compactions {
     }
 }
 
+async fn run(tablets: &TabletSet, request: &CompactionRequest) -> Result<()> {
+    let [storages, awaited] =
+        [&request.storages, &request.awaited].map(|ids| Vec::from_iter(ids.iter().copied().map(StorageId)));
+    if !awaited.is_empty() {
+        tablets.release_indexes(&awaited, request.catalog_version).await?;
+    }
+    tablets.vacuum((!request.all).then_some(&storages)).await
+}
+
+/// Waits until all reachable cores confirm that their next compaction removes the dropped indexes of these storages.
+pub(super) async fn release_indexes(router: &Router, storages: &[StorageId]) -> Result<()> {
+    let request = CompactionRequest {
+        id: router.tablets().clock().next().0,
+        awaited: storages.iter().map(|storage| storage.0).collect(),
+        catalog_version: router.catalog().version(),
+        ..CompactionRequest::default()
+    };
+    send_to_all(router, &request).await.map(drop)
+}
+
 /// Compacts on all cores at once. Returns the nodes that could not be reached.
 pub(super) async fn on_all_cores(
     router: &Router,
@@ -105,13 +125,19 @@ pub(super) async fn on_all_cores(
         databases: encode(NodeId(0), &horizons),
         all: storages.is_none(),
         storages: storages.into_iter().flatten().map(|storage| storage.0).collect(),
+        ..CompactionRequest::default()
     };
+    send_to_all(router, &request).await
+}
+
+/// Returns the nodes that could not be reached.
+async fn send_to_all(router: &Router, request: &CompactionRequest) -> Result<BTreeSet<NodeId>> {
     let topology = router.topology();
     let others = topology.members.iter().filter(|(node, _)| **node != router.node());
     let seats =
         others.flat_map(|(&node, member)| (0..member.cores).map(move |core| Seat { node, core: ShardId(core) }));
     let seats = seats.chain(router.cores().map(|core| Seat { node: router.node(), core }));
-    let unreachable = try_join_all(seats.map(|seat| Box::pin(on_core(router, seat, &request))).collect()).await?;
+    let unreachable = try_join_all(seats.map(|seat| Box::pin(on_core(router, seat, request))).collect()).await?;
     Ok(unreachable.into_iter().flatten().collect())
 }
 

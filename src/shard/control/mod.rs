@@ -371,6 +371,11 @@ impl Control {
         })
     }
 
+    /// Waits until [`Control::compact`] would remove the dropped indexes of these storages. Fails with 55006 if a snapshot keeps one.
+    pub fn release_indexes<'a>(&'a self, storages: &'a [StorageId]) -> Boxed<'a, Result<()>> {
+        boxed(compaction::release_indexes(&self.0.router, storages))
+    }
+
     /// Before the node stops: hands the tablets that this core leads to other nodes, and takes no others. It may be called again.
     pub fn hand_over_all(&self, limit: Duration) -> Boxed<'_, ()> {
         boxed(async move {

@@ -10,9 +10,10 @@ use super::{TabletSet, leader::Appointee, raft::Replica};
 use crate::{
     base::{
         ids::{IndexId, StorageId},
+        sqlstate::SqlState,
         time::Timestamp,
     },
-    error::Result,
+    error::{Error, Result},
     storage::lsm::{Gone, Lsm},
 };
 use std::{
@@ -28,23 +29,39 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const APPLY_WAIT: Duration = Duration::from_secs(2);
 const APPLY_POLL: Duration = Duration::from_millis(10);
 
+/// How long an erasure waits for the snapshots that may read a dropped index, and how often it looks.
+const READERS_WAIT: Duration = Duration::from_secs(10);
+const READERS_POLL: Duration = Duration::from_millis(200);
+
 /// A storage, or one of its indexes.
 type Part = (StorageId, Option<IndexId>);
 
 /// Dropped data, with the time at which it was first noticed.
-type Dropped = BTreeMap<Part, Timestamp>;
+pub(super) type Dropped = BTreeMap<Part, Timestamp>;
 
 impl TabletSet {
-    /// How long after a drop every tree knows of it, unless a snapshot is older. One round notices it, and the next confirms it.
-    pub const DROP_DELAY: Duration = Duration::from_secs(2 * INTERVAL.as_secs() + 1);
-
     /// Collects dropped data until it is cancelled.
     pub async fn collect_dropped_data(self) {
-        let mut dropped = Dropped::new();
         loop {
             self.env().sleep(INTERVAL).await;
-            self.mark_dropped(&mut dropped);
+            self.mark_dropped(&mut self.dropped().borrow_mut());
         }
+    }
+
+    /// Waits until every tree leaves out the indexes that these storages have lost by a version of the catalog. Fails with 55006 if
+    /// the horizon does not pass their drop in time.
+    pub(crate) async fn release_indexes(&self, storages: &[StorageId], catalog_version: u64) -> Result<()> {
+        let until = self.env().now() + READERS_WAIT;
+        while self.env().now() < until {
+            let kept = self.mark_dropped(&mut self.dropped().borrow_mut());
+            if self.catalog().version() >= catalog_version && !storages.iter().any(|storage| kept.contains(storage)) {
+                return Ok(());
+            }
+            self.env().sleep(READERS_POLL).await;
+        }
+        Err(Error::new(SqlState::OBJECT_IN_USE, "a snapshot may still read a dropped index").with_hint(
+            "Run VACUUM FULL again when all nodes are up, and neither a transaction nor history reaches back before the drop.",
+        ))
     }
 
     /// Removes from every tree the versions of these storages, or of all, that the horizon has passed.
@@ -74,8 +91,8 @@ impl TabletSet {
         self.trees().iter().flat_map(Lsm::storages).filter(|storage| storage.is_temporary()).collect()
     }
 
-    /// Tells every tree what no snapshot can read any more, and records what is to follow.
-    fn mark_dropped(&self, found: &mut Dropped) {
+    /// Tells every tree what no snapshot can read any more, and records what is to follow. Returns the storages of the latter.
+    fn mark_dropped(&self, found: &mut Dropped) -> BTreeSet<StorageId> {
         let sequencer = self.clock().shared();
         let (least, horizons) = (sequencer.horizon(), sequencer.horizons());
         let horizon_of =
@@ -83,12 +100,12 @@ impl TabletSet {
         let trees = self.trees();
         let parts = self.without_owner(&trees);
         found.retain(|part, _| parts.contains(part));
-        let mut gone = Gone::default();
+        let (mut gone, mut kept) = (Gone::default(), BTreeSet::new());
         for part in parts {
             // Later than any snapshot by now, also of statements that know the catalog of before.
             let since = *found.entry(part).or_insert_with(|| self.clock().next());
             match part {
-                (storage, _) if since > least && since > horizon_of(storage) => {}
+                (storage, _) if since > least && since > horizon_of(storage) => drop(kept.insert(storage)),
                 (storage, None) => drop(gone.storages.insert(storage)),
                 (storage, Some(index)) => drop(gone.indexes.insert((storage, index))),
             }
@@ -106,6 +123,7 @@ impl TabletSet {
             };
             replica.lsm().into_iter().for_each(|tree| tree.leave_out(own.clone()));
         }
+        kept
     }
 
     /// False while a replica may have writes to a dropped storage that are yet to be listed in `system.divergent_ops`.

@@ -63,6 +63,7 @@ struct Inner {
     transfers: Transfers,
     /// Storages of temporary tables that no session has any more.
     unused_storages: RefCell<BTreeSet<StorageId>>,
+    dropped: RefCell<super::gc::Dropped>,
 }
 
 impl TabletSet {
@@ -76,13 +77,29 @@ impl TabletSet {
         let modes = Replication::recover(common, raft, log.clone(), own.clone(), recovered).await?;
         let storage = modes.first().cloned().ok_or_else(|| Error::internal("a core has no replication mode"))?;
         let multi = Multi::new(storage, clock.sequencer.clone(), index_key, bind_rules, broken);
-        let (scrub, transfers, unused_storages) = Default::default();
-        Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi, scrub, transfers, unused_storages })))
+        let (scrub, transfers, unused_storages, dropped) = Default::default();
+        Ok(TabletSet(Rc::new(Inner {
+            core,
+            env,
+            clock,
+            log,
+            own,
+            modes,
+            multi,
+            scrub,
+            transfers,
+            unused_storages,
+            dropped,
+        })))
     }
 
     /// Lets garbage collection take the rows of these temporary storages.
     pub fn set_unused_storages(&self, storages: BTreeSet<StorageId>) {
         self.0.unused_storages.replace(storages);
+    }
+
+    pub(super) fn dropped(&self) -> &RefCell<super::gc::Dropped> {
+        &self.0.dropped
     }
 
     pub(super) fn is_unused(&self, storage: StorageId) -> bool {

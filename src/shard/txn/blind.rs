@@ -202,6 +202,11 @@ impl Transactions {
         if may_meet_open || self.admission_gate(changes.clone().map(|(key, _)| key), tables)?.is_some() {
             return Ok(false);
         }
+        // Only a commit deletes the long values of the row that it replaces.
+        let long = self.0.lsm.long_columns();
+        if !long.is_empty() && changes.clone().any(|(key, _)| long.concern(key, Default::default())) {
+            return Ok(false);
+        }
         self.write_now(changes)?;
         Ok(true)
     }
@@ -232,6 +237,7 @@ impl Transactions {
         let applied = {
             let mut state = self.0.state.borrow_mut();
             state.doom_holders(changes.clone().map(|(key, value)| (key, value.is_some())));
+            state.deletions.note(super::deletions::Deleted::among(changes.clone()), at);
             state.applying.push_applied(end);
             state.applying.applied()
         };

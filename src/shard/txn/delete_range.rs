@@ -9,11 +9,12 @@
 
 use super::{
     Failure, Span, TableUse, Transactions,
-    applying::Work,
+    applying::{Changes, Work},
     blind::keep_last,
     commit::{Ticket, changes_of},
     failure::{conflict, too_many_ranges},
     gate::Gate,
+    long_values::Splitter,
     pending::Pending,
     record::Encoder,
     spill::pairs,
@@ -120,10 +121,22 @@ impl Transactions {
             return Err(self.conflicts(conflict()));
         }
         self.check_clock()?;
+        let mut changes = changes_of(mem::take(writes));
+        Splitter(self).split(&mut changes, &self.0.state.borrow(), None);
+        let mut ticket = self.append_range(storage, keys, changes)?;
+        // A table that was renamed to `kv.records` may have split rows. Each range needs a timestamp of its own. The rows go first,
+        // so a failure in between only leaves values that no row refers to.
+        for (start, end) in self.0.lsm.long_columns().ranges_with(&keys.start, &keys.end).into_iter().skip(1) {
+            ticket = self.append_range(storage, &(start..end), Changes::new()).unwrap_or(ticket);
+        }
+        Counters::count(&self.0.statistics.committed);
+        Ok(Tried::Done(ticket))
+    }
+
+    fn append_range(&self, storage: StorageId, keys: &Range<Vec<u8>>, changes: Changes) -> Result<Ticket, Failure> {
         let at = self.draw();
         let (start, behind) = (keys.start.as_slice().into(), keys.end.as_slice().into());
         let range = Rc::new(DeletedRange { start, end: behind, at });
-        let changes = changes_of(mem::take(writes));
         let end = {
             let mut record = self.0.record.borrow_mut();
             Encoder::delete_range(&mut record, at, &range.start, &range.end).writes(pairs(&changes));
@@ -139,10 +152,10 @@ impl Transactions {
         let mut state = self.0.state.borrow_mut();
         state.doom_holders(pending.changes.iter().map(|(key, value)| (key.as_slice(), value.is_some())));
         state.doom_writers(&range);
+        state.deletions.note(super::deletions::Deleted::within(storage), at);
         let number = state.pending.insert(pending.clone(), pending.keys());
         state.applying.push(end, Work::DeleteRange { range, pending, number });
-        Counters::count(&self.0.statistics.committed);
-        Ok(Tried::Done(Ticket { at, end }))
+        Ok(Ticket { at, end })
     }
 
     /// The gate of a pending commit in a storage that is not sure of its place in time yet.

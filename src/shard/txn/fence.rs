@@ -169,6 +169,11 @@ impl Fences {
         self.standing.range((table, TransactionId(0))..=(table, TransactionId(u64::MAX))).map(|(_, fence)| fence)
     }
 
+    /// Whether any transaction has a fence of the table.
+    pub fn is_locked(&self, table: TableId) -> bool {
+        self.of(table).next().is_some()
+    }
+
     /// Fails with 40001 unless a transaction can still rely on its fence of a table.
     fn check_held(&self, table: TableId, transaction: TransactionId) -> Result<(), Failure> {
         match self.standing.get(&(table, transaction)) {

@@ -10,21 +10,20 @@
 use super::{
     Broken, Failure, ReadView, Transactions,
     applying::Changes,
+    fence::Fences,
     pending::{Pending, PendingTable},
     row_change::is_committed,
+    state::State,
 };
 use crate::{
     base::{
         ids::{StorageId, TransactionId},
         limits::BATCH_BYTES,
         pack::Pack,
-        row::{
-            RowReader,
-            long::{self, INLINE_BYTES_MAX, Unread},
-        },
+        row::long::{self, INLINE_BYTES_MAX, Unread},
         time::Timestamp,
     },
-    catalog::{FIRST_USER_STORAGE, RECORDS_COLUMNS},
+    catalog::FIRST_USER_STORAGE,
     storage::lsm::{Bulk, Newest, RowLookup, View},
 };
 
@@ -47,15 +46,16 @@ impl Splitter<'_> {
 
     /// Splits changes of different keys, in the step that appends their record.
     #[inline]
-    pub fn split(self, changes: &mut Changes, pending: &PendingTable, transaction: Option<TransactionId>) {
+    pub fn split(self, changes: &mut Changes, state: &State, transaction: Option<TransactionId>) {
         if changes.iter().any(|(key, value)| self.concerns(key, value.as_deref())) {
-            self.split_changes(changes, pending, transaction);
+            self.split_changes(changes, state, transaction);
         }
     }
 
     #[cold]
-    fn split_changes(self, changes: &mut Changes, pending: &PendingTable, transaction: Option<TransactionId>) {
+    fn split_changes(self, changes: &mut Changes, state: &State, transaction: Option<TransactionId>) {
         let (stored, mut added) = (RowLookup::new(self.0.lsm(), Unread::all_but([])), Changes::new());
+        let State { pending, fences, .. } = state;
         let is_other = |commit: &Pending| transaction.is_none() || commit.transaction != transaction;
         for (key, value) in changes.iter_mut().filter(|(key, value)| self.concerns(key, value.as_deref())) {
             let applied;
@@ -67,7 +67,9 @@ impl Splitter<'_> {
                 let is_known = is_committed(self.0, applied.0) || transaction.is_some() && applied.0 != Newest::Unknown;
                 is_known.then_some(applied.1.as_deref())
             };
-            if let Some(row) = self.split_row(key, value.as_deref(), old.map(Option::unwrap_or_default), &mut added) {
+            if let Some(row) =
+                self.split_row(key, value.as_deref(), old.map(Option::unwrap_or_default), fences, &mut added)
+            {
                 *value = Some(row);
             }
         }
@@ -76,14 +78,21 @@ impl Splitter<'_> {
 
     /// Adds the changes of a row's long keys, and returns the row if it is split. `old` is the stored version that the write
     /// replaces: empty if there is none, and `None` if that is not known.
-    fn split_row(self, key: &[u8], row: Option<&[u8]>, old: Option<&[u8]>, added: &mut Changes) -> Option<Vec<u8>> {
+    fn split_row(
+        self,
+        key: &[u8],
+        row: Option<&[u8]>,
+        old: Option<&[u8]>,
+        fences: &Fences,
+        added: &mut Changes,
+    ) -> Option<Vec<u8>> {
         let storage = long::storage_of_row(key).filter(|storage| *storage >= FIRST_USER_STORAGE)?;
         let (columns, old) = (self.0.lsm().long_columns(), old.and_then(|old| long::references(old).ok()));
         let mut unused = match &old {
             Some(references) => references.iter().map(|it| it.column).collect(),
             None => columns.of(storage),
         };
-        let split = row.filter(|row| is_long(Some(row)) && self.may_split(storage, row)).and_then(|row| {
+        let split = row.filter(|row| is_long(Some(row)) && self.may_split(storage, fences)).and_then(|row| {
             let random = || u128::from(self.0.0.env.random_u64());
             long::split(row, old.as_deref().unwrap_or_default(), (random() << 64) | random(), |column| {
                 columns.admit(storage, column)
@@ -100,16 +109,20 @@ impl Splitter<'_> {
         row
     }
 
-    /// Multi-leader replicas merge whole records. `kv.records` has range deletes and unsynced writes, which do not come by here. Its
-    /// columns also tell a hidden table that is to replace it.
-    fn may_split(self, storage: StorageId, row: &[u8]) -> bool {
-        let stays_whole = match self.0.0.catalog.borrow().table_of_storage(storage) {
+    /// Multi-leader replicas merge whole records. The key-value calls always read and write the value, so they would gain nothing.
+    ///
+    /// The rows of the table that serves as `kv.records` must not be split while it does (`delete_range.rs`). Earlier ones may be.
+    fn may_split(self, storage: StorageId, fences: &Fences) -> bool {
+        let catalog = self.0.0.catalog.borrow();
+        let records = catalog.records_table().map(|table| table.id);
+        let stays_whole = match catalog.table_of_storage(storage) {
             Some(table) => {
-                let names = table.columns.iter().map(|column| column.name.as_str());
-                table.is_multi() || table.has_record_limits() || names.take(RECORDS_COLUMNS.len()).eq(RECORDS_COLUMNS)
+                // A table that is being restored or copied has no schema yet.
+                let may_become_namespace = table.is_companion() && table.namespace_type().is_some();
+                table.is_multi() || records == Some(table.id) || catalog.is_namespace(table) || may_become_namespace
             }
-            // The storage is temporary, or new in the writer's transaction.
-            None => matches!(RowReader::new(row).and_then(|row| row.leading_bytes()), Ok([Some(_), Some(_), _])),
+            // The storage is temporary, or new in the writer's transaction. `kv.records` gets a new one only while it is locked.
+            None => !storage.is_temporary() && records.is_some_and(|table| fences.is_locked(table)),
         };
         !stays_whole && self.0.journal().takes_long_values()
     }
@@ -126,16 +139,18 @@ impl Splitter<'_> {
         let stored = RowLookup::new(self.0.lsm(), Unread::all_but([]));
         let (mut split, mut pack, mut added) = (Bulk::new(bulk.at()), Pack::default(), Changes::new());
         for entry in bulk.entries() {
-            let row = if entry.insert || !self.concerns(entry.key, entry.value) {
-                self.split_row(entry.key, entry.value, Some(&[]), &mut added)
+            let found;
+            let old = if entry.insert || !self.concerns(entry.key, entry.value) {
+                Some(&[][..])
             } else if writer.snapshot == Timestamp::MAX
                 || self.0.commit_before(&ReadView::at(writer.snapshot), entry.key).is_some()
             {
-                self.split_row(entry.key, entry.value, None, &mut added)
+                None
             } else {
-                let old = stored.get(writer, entry.key).await?;
-                self.split_row(entry.key, entry.value, Some(old.as_deref().unwrap_or_default()), &mut added)
+                found = stored.get(writer, entry.key).await?;
+                Some(found.as_deref().unwrap_or_default())
             };
+            let row = self.split_row(entry.key, entry.value, old, &self.0.0.state.borrow().fences, &mut added);
             pack.push(entry.key, row.as_deref().or(entry.value), entry.insert, entry.row);
             added.drain(..).for_each(|(key, value)| pack.push(&key, value.as_deref(), false, entry.row));
             if pack.bytes() >= BATCH_BYTES {

@@ -113,7 +113,7 @@ impl Transactions {
             let at = Timestamp(base.0 + number as u64 * Timestamp::STEP);
             versions.push((statement, at));
             key_preserving.extend(preserves_keys.then_some(at));
-            Splitter(self).split(&mut changes, &self.0.state.borrow().pending, Some(transaction));
+            Splitter(self).split(&mut changes, &self.0.state.borrow(), Some(transaction));
             if let Err(failure) = self.apply_provisional(transaction, at, &changes) {
                 // What was in the buffer is lost (the disk is full), and so is the transaction.
                 versions.iter().for_each(|(_, version)| self.resolve(&[*version], Resolution::Aborted));

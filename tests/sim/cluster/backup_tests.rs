@@ -34,7 +34,10 @@ async fn export(door: Door, receipts_before: i64) -> Result<Backup> {
 }
 
 pub(super) async fn export_with(Door { env, coordinator }: Door, options: ExportOptions) -> Result<Backup> {
-    let (mut export, mut contents) = Export::begin_with(coordinator.shard(), options).await?;
+    finish_export(&env, Export::begin_with(coordinator.shard(), options).await?).await
+}
+
+pub(super) async fn finish_export(env: &Env, (mut export, mut contents): (Export, Contents)) -> Result<Backup> {
     let (mut rows, mut failures) = (vec![Vec::new(); contents.parts.len()], 0_u32);
     loop {
         match export.next_page().await {

@@ -36,7 +36,7 @@ async fn end_copy(session: &mut Session, keys: Range<u64>) -> Result<()> {
     session.end_batch().await
 }
 
-async fn copy(session: &mut Session, keys: Range<u64>) -> Result<()> {
+pub(super) async fn copy(session: &mut Session, keys: Range<u64>) -> Result<()> {
     begin_copy(session).await?;
     end_copy(session, keys).await
 }

@@ -2,6 +2,7 @@
 
 use super::{
     backup_tests::{export_with, restore},
+    commit_tests::{seeds, strike, with_faults},
     cost::{Meter, Shape, with_meter_of},
     history_tests::small_plan,
     recover_tests::recover_machines,
@@ -169,8 +170,13 @@ async fn work(mut client: Client, trace: Trace, increments: Rc<Cell<(i64, i64)>>
 
 /// Runs the workload while `meanwhile` does, checks the rows, and returns [`long_keys`].
 async fn under_load(meter: &Meter, pause_millis: u64, meanwhile: impl Future<Output = ()>) -> Option<usize> {
+    load_table(meter, TABLE, pause_millis, meanwhile).await;
+    long_keys(meter).await
+}
+
+async fn load_table(meter: &Meter, table: &str, pause_millis: u64, meanwhile: impl Future<Output = ()>) {
     let (Scenario { env, trace, machines, .. }, increments) = (&meter.scenario, Rc::new(Cell::new((0, 0))));
-    meter.setup(&[TABLE, "CREATE INDEX ON doc (kind)", &insert(0, 6)]).await;
+    meter.setup(&[table, "CREATE INDEX ON doc (kind)", &insert(0, 6)]).await;
     let start = |it| {
         env.spawn(TaskClass::Query, work(meter.scenario.client(it), trace.clone(), increments.clone(), pause_millis))
     };
@@ -188,7 +194,6 @@ async fn under_load(meter: &Meter, pause_millis: u64, meanwhile: impl Future<Out
     meter.settle().await;
     verify::check(machines).await;
     assert!(!trace.has_violations(), "{:#?}", trace.take().1);
-    long_keys(meter).await
 }
 
 fn adjustments() -> [(u64, Adjust); 2] {
@@ -201,6 +206,125 @@ fn rows_stay_whole_under_faults() {
         let kinds = &[Fault::PowerLost, Fault::CutOff];
         with_meter_of(Plan { faults: 3, haste: 2, kinds, ..plan_with(seed, adjust) }, THREE, |meter| async move {
             assert!(under_load(&meter, 100, meter.scenario.strike()).await.is_some());
+        });
+    }
+}
+
+/// With all kinds of faults, while tablets and partitions are split, merged and moved.
+#[test]
+fn long_values_outlast_faults_and_moves() {
+    for seed in seeds(1..5) {
+        let plan = Plan { adjust: adjustments()[seed as usize / 2 % 2].1, ..with_faults(seed) };
+        with_meter_of(plan, THREE, move |meter| async move {
+            let table = format!("{TABLE} WITH (partitions = 3)");
+            load_table(&meter, &table, 400, strike(&meter.scenario, "doc", &Cell::new(false))).await;
+            let values = "SELECT count(*) FILTER (WHERE kind > 1) + count(*) FILTER (WHERE kind > 3) FROM doc";
+            let wanted = 3 * count(&meter, values).await as usize;
+            await_long_keys(&meter, wanted).await;
+            assert_eq!(long_keys(&meter).await, Some(wanted), "seed {seed}");
+        });
+    }
+}
+
+/// Flips a bit in each SSTable that is large enough for a long value, except in the system tablet.
+fn damage_values(meter: &Meter, node: usize) {
+    let disk = meter.scenario.machines.all[node].disk();
+    let replicas = meter.door(node, 0).coordinator.shard().tablets().raft().unwrap().all();
+    for tree in replicas.iter().filter_map(|it| it.lsm()).filter(|tree| !tree.long_columns().is_empty()) {
+        for (path, _) in disk.files() {
+            let is_sstable = path.parent() == Some(tree.dir()) && path.extension().is_some_and(|it| it == "table");
+            if is_sstable && disk.read(&path).unwrap().len() > long::INLINE_BYTES_MAX {
+                assert!(disk.flip_bit(&path, 9000, 1));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_replica_gets_the_values_from_the_log_a_snapshot_and_a_repair() {
+    let short_log: Adjust = |options| {
+        buffered(options);
+        options.replication.iter_mut().for_each(|it| it.kept_bytes_max = 512 << 10);
+    };
+    for mode in ["raft", "leader"] {
+        with_meter_of(plan_with(1, short_log), THREE, move |meter| async move {
+            let Scenario { env, machines, trace, .. } = &meter.scenario;
+            let _listening = trace.listen(tracing::Level::INFO);
+            let has_logged = |text: &str| trace.take().0.iter().any(|line| line.contains(text));
+            let sql = async |text: &str| job_tests::sql(&meter.scenario, text).await;
+            let check = async |values: usize| {
+                meter.settle().await;
+                assert_eq!(long_keys(&meter).await, Some(3 * values), "{mode}");
+                assert_eq!(count(&meter, &format!("SELECT count(*) FROM doc WHERE {}", is_right())).await, 6);
+                verify::check(machines).await;
+                assert!(!trace.has_violations(), "{mode}: {:#?}", trace.take().1);
+            };
+            meter.setup(&[&format!("{TABLE} WITH (replication = '{mode}', partitions = 3)"), &insert(0, 5)]).await;
+            for (kinds, needs_snapshot) in [(&[2][..], false), (&[4, 6, 4, 6, 3], true)] {
+                trace.take();
+                machines.stop(&machines.all[2], true);
+                for kind in kinds {
+                    sql(&format!("UPDATE doc SET {}", set_kind(*kind))).await;
+                }
+                sql("UPDATE doc SET views = views + 1").await;
+                env.sleep(Duration::from_secs(if needs_snapshot { 20 } else { 0 })).await;
+                machines.start(&machines.all[2]).unwrap();
+                env.sleep(Duration::from_secs(10)).await;
+                check(6).await;
+                assert_eq!(has_logged("takes its state from a snapshot"), needs_snapshot, "{mode}");
+            }
+            sql("VACUUM doc").await;
+            damage_values(&meter, 2);
+            machines.stop(&machines.all[2], true);
+            machines.start(&machines.all[2]).unwrap();
+            env.sleep(Duration::from_secs(60)).await;
+            check(6).await;
+            assert!(has_logged("the damaged replica was rebuilt"), "{mode}");
+            // The copies must know their long columns, or they would not delete these values.
+            sql(&format!("UPDATE doc SET {}", set_kind(1))).await;
+            check(0).await;
+        });
+    }
+}
+
+#[test]
+fn only_the_tables_of_the_key_value_calls_stay_whole() {
+    for (shape, copies) in [(Shape::Single { cores: 1 }, 1), (THREE, 3)] {
+        with_meter_of(plan_with(1, buffered), shape, move |meter| async move {
+            let fill = |table: &str| {
+                format!(
+                    "INSERT INTO {table} SELECT k::bytea, '', repeat(k, 17000)::bytea FROM unnest('{{a,b,c}}'::text[]) k"
+                )
+            };
+            let create = |table: &str| {
+                let columns = "partition_key bytea, clustering_key bytea, value bytea";
+                format!(
+                    "CREATE TABLE {table} ({columns}, PRIMARY KEY (partition_key, clustering_key)) PARTITION BY RANGE (partition_key)"
+                )
+            };
+            let refill = format!("BEGIN; TRUNCATE kv.records; {}; COMMIT", fill("kv.records"));
+            meter
+                .setup(&[&refill, "UPDATE kv.records SET value = value", &create("kv.other"), &fill("kv.other")])
+                .await;
+            assert_eq!(long_keys(&meter).await, Some(0));
+            let own = format!("BEGIN; {}; {}; COMMIT", create("records"), fill("records"));
+            for script in
+                [&own, "UPDATE records SET value = value", "DROP TABLE kv.records; ALTER TABLE records SET SCHEMA kv"]
+            {
+                meter.setup(&[script]).await;
+                assert_eq!(long_keys(&meter).await, Some(3 * copies), "{script}");
+            }
+            // Only the tablet's leader serves these calls.
+            for shard in meter.shards() {
+                let Ok(value) = shard.local_get(b"a").await else { continue };
+                assert_eq!(value, Some(vec![b'a'; 17_000]));
+                shard.local_batch_unsynced([(&b"a"[..], None)]).await.unwrap();
+                let short = [(&b"c"[..], Some(&b"short"[..]))];
+                shard.local_replace_range(shard.key_value_partition(b"b"), b"b", Some(b"c"), short).await.unwrap();
+            }
+            meter.settle().await;
+            let bytes = count(&meter, "SELECT sum(length(value)) FROM kv.records").await;
+            assert_eq!((bytes, long_keys(&meter).await), (5, Some(0)));
         });
     }
 }

@@ -1,11 +1,18 @@
 //! Polls of a short queue step over few dead entries, whatever was deleted before.
 
 use super::{
-    cost::{Meter, Shape, with_meter},
+    backup_tests::{finish_export, restore},
+    cost::{Meter, Shape, with_meter, with_meter_of},
+    history_tests::{set_retention, small_plan},
+    job_tests::{settle, split},
     statement_tests::ask,
+    tests::with_machines_of,
 };
-use distdb::coordinator::Session;
-use std::time::Duration;
+use distdb::{
+    base::system_time::show,
+    coordinator::{Export, ExportOptions, PartitionAction, Session, TableName},
+};
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 const STEPS_MAX: u64 = 100;
 const TABLE: [&str; 3] = [
@@ -59,6 +66,16 @@ impl Queue {
         steps
     }
 
+    /// Checks the number of jobs by every index and in both directions.
+    async fn expect(&mut self, source: &str, jobs: u32) {
+        for order in ORDERS {
+            for direction in ["ASC", "DESC"] {
+                let text = format!("SELECT id FROM {source} {order} {direction} LIMIT 1000");
+                assert_eq!(self.run(&text).await.0.lines().last().unwrap(), format!("SELECT {jobs}"), "{text}");
+            }
+        }
+    }
+
     /// Takes the 60 jobs from 505 on, in three ways.
     async fn work_off(&mut self) {
         for (way, change) in ["DELETE FROM job", "DELETE FROM job", "UPDATE job SET state = 1"].into_iter().enumerate()
@@ -109,4 +126,66 @@ fn polls_step_over_few_dead_entries_on_one_node() {
 #[test]
 fn polls_step_over_few_dead_entries_on_three_nodes() {
     check_polls(Shape::Cluster { nodes: 3, cores: 1 }, 2);
+}
+
+#[test]
+fn a_poll_that_sorts_the_queue_takes_one_step_for_each_dead_run() {
+    with_meter(Shape::Single { cores: 1 }, |meter| async move {
+        meter.setup(&[TABLE[0], &insert("1, 3500")]).await;
+        let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
+        ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
+        queue.run("DELETE FROM job WHERE id % 5 > 0").await;
+        queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
+        let poll = "SELECT id FROM job ORDER BY rank LIMIT 1";
+        queue.run(poll).await;
+        assert_eq!(queue.run(poll).await, ("Int4(5)\nSELECT 1".into(), 700));
+    });
+}
+
+#[test]
+fn cursors_history_backups_and_moves_find_the_rows_that_polls_skip() {
+    for (shape, node) in [(Shape::Single { cores: 2 }, 0), (Shape::Cluster { nodes: 3, cores: 1 }, 2)] {
+        let made = Rc::new(Cell::new(None));
+        let slot = made.clone();
+        with_meter_of(small_plan(1, 3), shape, move |meter| async move {
+            set_retention(&meter.scenario, 3600).await;
+            meter
+                .setup(&[&format!("{} PARTITION BY RANGE (id)", TABLE[0]), TABLE[1], TABLE[2], &insert("1, 400")])
+                .await;
+            let (door, mut reader) = (meter.door(0, 0), meter.session(node, 0));
+            let past = format!("job AS OF SYSTEM TIME '{}'", show(door.env.wall_micros()));
+            let declare = "BEGIN; DECLARE up CURSOR FOR SELECT id FROM job ORDER BY id; FETCH up;
+                DECLARE down CURSOR FOR SELECT id FROM job ORDER BY due DESC";
+            ask(&mut reader, declare).await.unwrap();
+            meter.settle().await;
+            let mut queue = Queue { worker: meter.session(0, 0), meter };
+            let begun = Export::begin_with(door.coordinator.shard(), ExportOptions::default()).await.unwrap();
+            queue.run("DELETE FROM job WHERE id NOT BETWEEN 196 AND 205").await;
+            queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
+            assert!(queue.poll_both_ends(196, 205).await > 400, "the control: the first polls meet the dead entries");
+            slot.set(Some(finish_export(&door.env, begun).await.unwrap()));
+            queue.expect(&past, 400).await;
+            assert_eq!(ask(&mut reader, "MOVE ALL IN up").await.unwrap(), "MOVE 399");
+
+            // The upper half leaves, gains rows, and returns to a tree that has a gap in their place.
+            split(&queue.meter.scenario, "job", 200).await;
+            settle(&queue.meter.scenario).await;
+            queue.expect("job", 10).await;
+            queue.run(&insert("100, 300, 200")).await;
+            let merge = PartitionAction::Merge { pids: [0, 1] };
+            door.coordinator.partitions().run(&TableName::table("job"), merge, false).await.unwrap();
+            queue.expect("job", 12).await;
+            settle(&queue.meter.scenario).await;
+            queue.expect("job", 12).await;
+            queue.poll_both_ends(100, 300).await;
+            queue.expect(&past, 400).await;
+            assert_eq!(ask(&mut reader, "MOVE ALL IN down").await.unwrap(), "MOVE 400");
+        });
+        with_machines_of(small_plan(1, 1), move |scenario| async move {
+            scenario.machines.start(&scenario.machines.all[0]).unwrap();
+            restore(scenario.client(100), made.take().unwrap()).await;
+            let meter = Meter { scenario };
+            Queue { worker: meter.session(0, 0), meter }.expect("job", 400).await;
+        });
+    }
 }

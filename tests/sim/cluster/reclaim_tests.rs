@@ -251,6 +251,34 @@ fn vacuum_full_erases_indexes_and_warns_of_multi_leader_tables() {
     );
 }
 
+#[test]
+fn vacuum_full_waits_until_all_cores_release_a_dropped_index() {
+    for (nodes, has_reader) in [(1, false), (3, false), (3, true)] {
+        with_nodes(
+            nodes,
+            |_| {},
+            async move |scenario| {
+                create_documents(scenario).await;
+                sql(scenario, "CREATE INDEX ON doc (left(body, 1900))").await;
+                let declare = "BEGIN; DECLARE c CURSOR FOR SELECT id FROM doc ORDER BY left(body, 1900) LIMIT 5";
+                let cursor = &mut reader(scenario, "distdb", &[if has_reader { declare } else { "SELECT 1" }]).await;
+                let client = &mut reader(scenario, "distdb", &["ALTER TABLE doc DROP COLUMN body"]).await;
+                if has_reader {
+                    run_script(client, "VACUUM FULL doc").await.unwrap();
+                    assert_eq!(client.take_notices().len(), 1);
+                    assert!(!has_documents(scenario).contains(&false));
+                    assert_eq!(ask(cursor, "MOVE ALL IN c").await.unwrap(), "MOVE 5");
+                    ask(cursor, "COMMIT").await.unwrap();
+                }
+                let began = scenario.env.now();
+                assert_erased(scenario).await;
+                let simulated = scenario.env.now() - began;
+                assert!(simulated < 2 * nodes * SECOND, "{simulated:?}");
+            },
+        );
+    }
+}
+
 /// Erases a column while its rows are updated and moved, and compares whether all updates are there with `is_sound`.
 fn erase_beside_writes(adjust: Adjust, is_sound: bool) {
     with_nodes(3, adjust, async move |scenario| {

@@ -3,6 +3,7 @@
 use super::{
     clock_tests::pass,
     cost::{Meter, Shape, with_meter},
+    load_tests::copy,
     statement_tests::ask,
 };
 
@@ -46,6 +47,35 @@ fn bulk_loads_count_once_towards_sizes_estimates_and_statistics() {
             pass(&meter.door(0, 0).env, 20).await;
             let found = "SELECT sum(reltuples) FROM pg_class WHERE relname IN ('made', 'grown', 'once')";
             assert_eq!(number(&meter, node, found).await, 36_000);
+        });
+    }
+}
+
+#[test]
+fn copy_counts_towards_sizes_estimates_and_statistics() {
+    for ((shape, node), mode) in [(SHAPES[0], "raft"), (SHAPES[1], "raft"), (SHAPES[1], "leader")] {
+        with_meter(shape, move |meter| async move {
+            let create =
+                format!("CREATE TABLE loads (k int PRIMARY KEY, batch int, v text) WITH (replication = '{mode}')");
+            run(&meter, 0, &create).await;
+            let writer = &mut meter.session(0, 0);
+            copy(writer, 0..100).await.unwrap();
+            run(&meter, 0, "ANALYZE loads").await;
+            ask(writer, "BEGIN").await.unwrap();
+            copy(writer, 5000..5500).await.unwrap();
+            ask(writer, "ROLLBACK").await.unwrap();
+            copy(writer, 100..2000).await.unwrap();
+            let bytes = number(&meter, node, "pg_relation_size('loads')").await;
+            assert!((200_000..260_000).contains(&bytes), "{shape:?}, {mode}: {bytes}");
+            assert_eq!(expected_rows(&meter, node, "loads").await, 2000, "{shape:?}, {mode}");
+            // The first COPY may have started an automatic ANALYZE too, and the next one then waits for a minute.
+            pass(&meter.door(0, 0).env, 90).await;
+            assert_eq!(number(&meter, node, "SELECT reltuples FROM pg_class WHERE relname = 'loads'").await, 2000);
+            assert_eq!(
+                expected_rows(&meter, node, "loads WHERE batch = 4").await,
+                400,
+                "only ANALYZE finds this value"
+            );
         });
     }
 }

@@ -165,6 +165,12 @@ pub struct CompactionRequest {
     /// Present if some databases have a later horizon.
     #[prost(message, optional, tag = "5")]
     pub databases: ::core::option::Option<DatabaseHorizons>,
+    /// First waits until the trees leave out the dropped indexes of these storages. Fails with 55006 if that takes too long.
+    #[prost(uint32, repeated, tag = "6")]
+    pub awaited: ::prost::alloc::vec::Vec<u32>,
+    /// A version of the catalog in which those indexes are dropped.
+    #[prost(uint64, tag = "7")]
+    pub catalog_version: u64,
 }
 /// What the first core of a node knows of the connections to all members (src/shard/shard/monitor.rs).
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -367,7 +367,7 @@ pub fn requests(random: &mut Generator) -> Vec<Request> {
                 horizon: 8,
                 all: false,
                 storages: vec![100, 101],
-                databases: None,
+                ..CompactionRequest::default()
             }),
         }),
         Request::of(calls::Mutate {

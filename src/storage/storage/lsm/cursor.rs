@@ -235,7 +235,7 @@ impl Cursor {
             self.is_changing |= !is_final;
             if self.is_changing {
                 self.survey.stop_at(key, self.progress);
-            } else if self.survey.enters_gap(&self.cleanup.gaps, key, self.progress) {
+            } else if self.survey.enters_gap(&self.cleanup.gaps, key, &mut self.progress) {
                 self.decided = false;
                 self.merge.skip_to(self.survey.target())?;
             } else {
@@ -284,7 +284,7 @@ impl Cursor {
             self.fresh = false;
             let (key, written_at, is_live) = source.version();
             if self.candidate.is_none() {
-                if self.survey.enters_gap(&self.cleanup.gaps, key, self.progress) {
+                if self.survey.enters_gap(&self.cleanup.gaps, key, &mut self.progress) {
                     self.progress.skipped += 1;
                     self.merge.skip_to(self.survey.target())?;
                     continue;
@@ -441,10 +441,10 @@ impl Cursor {
         let (gaps, mut dead) = (&self.cleanup.gaps, self.progress.skipped);
         self.cleanup.skipped_total.update(|total| total + dead);
         if self.survey.has_findings() {
-            let saved = self.survey.publish(gaps, &self.snapshot.active, self.progress, self.ended);
+            self.survey.publish(gaps, &self.snapshot.active, self.progress, self.ended);
             // Gaps free no space, and without writes only a cleanup does.
-            if saved > 0 && gaps.count_scan() {
-                dead += saved.min(u32::MAX.into());
+            if self.progress.saved > 0 && gaps.count_scan() {
+                dead += self.progress.saved.min(u32::MAX.into());
             }
         }
         if dead < SKIPPED_REPORT_MIN.max(self.progress.found) {

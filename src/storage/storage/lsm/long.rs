@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A long key is written or deleted only together with its row, under the same timestamp. So a view that sees a version of a row
-//!   sees its values, and compaction needs no rule for them.
+//!   sees its values, and compaction needs no rule for them. The deletion of a range of rows is followed by that of their long keys.
 //! - An SSTable with long keys has only those of one column (`output.rs`). So the manifest tells which columns have any, and
 //!   neither a scan nor a compaction of rows reads them.
 
@@ -77,7 +77,7 @@ impl LongColumns {
     }
 
     /// The keys `start..end`, and if these are rows, the ranges of their long keys.
-    pub(super) fn ranges_with(&self, start: &[u8], end: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub fn ranges_with(&self, start: &[u8], end: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut ranges = vec![(start.to_vec(), end.to_vec())];
         let storage = long::storage_of_row(start);
         for column in storage.map(|storage| self.of(storage)).unwrap_or_default() {

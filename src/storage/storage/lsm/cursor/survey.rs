@@ -11,6 +11,8 @@ use std::rc::Rc;
 
 /// Until it has found so many rows a scan may be the poll of a queue, for which even short runs count.
 const SHORT_SCAN_ROWS: u64 = 256;
+/// The same while two thirds of its entries are dead. A tree has room for a gap after each of so many rows.
+const SPARSE_SCAN_ROWS: u64 = 1024;
 /// A run of so many entries is worth a gap in any scan.
 const LONG_RUN_ENTRIES: u64 = 32;
 /// A long scan looks for a gap once a run has so many entries.
@@ -31,11 +33,17 @@ pub struct Progress {
     pub skipped: u64,
     /// Entries given.
     pub found: u64,
+    /// The estimated entries of the gaps that were passed.
+    pub saved: u64,
 }
 
 impl Progress {
     pub fn is_short(self) -> bool {
-        self.found <= SHORT_SCAN_ROWS
+        self.found <= SHORT_SCAN_ROWS || self.found <= SPARSE_SCAN_ROWS && self.dead() >= 2 * self.found
+    }
+
+    fn dead(self) -> u64 {
+        self.skipped.saturating_add(self.saved)
     }
 }
 
@@ -91,8 +99,6 @@ pub struct Survey {
     opened_at: Mark,
     forward: bool,
     is_in_run: bool,
-    /// The estimated entries of the gaps that were passed.
-    saved: u64,
     runs: Option<Box<Runs>>,
     pub spare: Rc<Spare>,
 }
@@ -100,7 +106,7 @@ pub struct Survey {
 impl Survey {
     #[inline]
     pub fn new(reader: Moment, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
-        Survey { reader, opened_at: active.end(), forward, is_in_run: false, saved: 0, runs: None, spare }
+        Survey { reader, opened_at: active.end(), forward, is_in_run: false, runs: None, spare }
     }
 
     /// The cursor passes a key that is dead from `since` on. Going forward, [`Survey::stop_at`] may still take that back.
@@ -144,26 +150,26 @@ impl Survey {
 
     /// Whether the key lies in a gap. If so, the cursor must count one step and go on from [`Survey::target`].
     #[inline]
-    pub fn enters_gap(&mut self, gaps: &Gaps, key: &[u8], progress: Progress) -> bool {
+    pub fn enters_gap(&mut self, gaps: &Gaps, key: &[u8], progress: &mut Progress) -> bool {
         gaps.may_have(key) && self.look_up(gaps, key, progress)
     }
 
     #[inline(never)]
-    fn look_up(&mut self, gaps: &Gaps, key: &[u8], progress: Progress) -> bool {
+    fn look_up(&mut self, gaps: &Gaps, key: &[u8], progress: &mut Progress) -> bool {
         let run = self.runs.as_ref().filter(|_| self.is_in_run);
         if !progress.is_short() && run.is_none_or(|run| progress.skipped - run.skipped_before < LOOKUP_ENTRIES) {
             return false;
         }
-        self.stop_at_other_index(key, progress);
+        self.stop_at_other_index(key, *progress);
         gaps.follow(key, self.reader, self.forward, |near, far, entries| {
             let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
             if std::mem::replace(&mut self.is_in_run, true) {
                 set_bound(&mut runs.far, near, false);
-                runs.finish(self.forward, progress, true);
+                runs.finish(self.forward, *progress, true);
             }
             set_bound(&mut runs.near, far, false);
             runs.begin(progress.skipped + 1, true);
-            self.saved = self.saved.saturating_add(entries);
+            progress.saved = progress.saved.saturating_add(entries);
         })
     }
 
@@ -178,11 +184,11 @@ impl Survey {
         self.runs.is_some()
     }
 
-    /// Turns the runs into gaps, and returns the estimated entries that known gaps have saved.
-    pub fn publish(&mut self, gaps: &Gaps, active: &Memtable, progress: Progress, has_ended: bool) -> u64 {
+    /// Turns the runs into gaps.
+    pub fn publish(&mut self, gaps: &Gaps, active: &Memtable, progress: Progress, has_ended: bool) {
         self.end_run(progress, |_| has_ended);
-        let Some(mut runs) = self.runs.take() else { return 0 };
-        if progress.skipped.saturating_add(self.saved) < progress.found {
+        let Some(mut runs) = self.runs.take() else { return };
+        if progress.dead() < progress.found {
             runs.finished.retain(|run| run.entries >= LONG_RUN_ENTRIES);
         }
         let entries: u64 = runs.finished.iter().map(|run| run.entries).sum();
@@ -201,6 +207,5 @@ impl Survey {
             runs.bounds.clear();
             self.spare.give_back_dead_runs(runs);
         }
-        self.saved
     }
 }
