@@ -13,9 +13,9 @@ use crate::{
         types::{DataType, TypeKind},
         value::{Array, Value},
     },
-    coordinator::execution::nested::{ALL_ROWS, held_rows::send_held_rows},
+    coordinator::execution::nested::{ALL_ROWS, held_rows::send_held_rows, locks_rows},
     error::{Error, Result},
-    sql::syntax::program::{LoopKind, Sql, Step, Target},
+    sql::syntax::program::{Action, LoopKind, Sql, Step, Target},
 };
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ enum Source<'p> {
 }
 
 pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &LoopKind, body: &[Step]) -> Result<Flow> {
-    let (mut source, mut rounds, place) = (Source::begin(frame, kind).await?, 0_u64, frame.place);
+    let (mut source, mut rounds, place) = (Source::begin(frame, kind, body).await?, 0_u64, frame.place);
     if let Source::Rows { reader, .. } = &mut source
         && frame.program.may_end_transaction
         && frame.execution.state.has_ended_transaction.is_some()
@@ -106,7 +106,7 @@ pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &Loop
 }
 
 impl<'p> Source<'p> {
-    async fn begin(frame: &mut Frame<'_>, kind: &'p LoopKind) -> Result<Source<'p>> {
+    async fn begin(frame: &mut Frame<'_>, kind: &'p LoopKind, body: &[Step]) -> Result<Source<'p>> {
         Ok(match kind {
             LoopKind::Always => Source::While(None),
             LoopKind::While(condition) => Source::While(Some(condition)),
@@ -121,7 +121,10 @@ impl<'p> Source<'p> {
             }
             LoopKind::Query { into, rows } => {
                 let mut reader = Box::new(cursors::open_query(frame, rows, ALL_ROWS).await?);
-                reader.lock_single_rows();
+                // Without a limit, a batch would leave no rows to the other workers of a queue.
+                if !(locks_rows(&reader.cursor.statement) && reader.has_limit()) || may_leave(body) {
+                    reader.lock_single_rows();
+                }
                 Source::Rows { into, reader }
             }
             LoopKind::Cursor { into, cursor, arguments } => {
@@ -169,6 +172,24 @@ impl<'p> Source<'p> {
         }
         Ok(true)
     }
+}
+
+/// Whether the body of a loop may end it early, other than by an error.
+fn may_leave(body: &[Step]) -> bool {
+    let mut pending = Vec::from_iter(body);
+    while let Some(step) = pending.pop() {
+        match &step.action {
+            Action::Leave { continues: true, label: None, .. } => {}
+            Action::Leave { .. } | Action::Return(_) => return true,
+            Action::Block(block) => pending.extend(block.handlers.iter().flat_map(|it| &it.body).chain(&block.body)),
+            Action::Choose { branches, otherwise, .. } => {
+                pending.extend(branches.iter().map(|(_, steps)| steps).chain(otherwise).flatten());
+            }
+            Action::Loop { body, .. } => pending.extend(body),
+            _ => {}
+        }
+    }
+    false
 }
 
 async fn bound(frame: &mut Frame<'_>, sql: &Sql, name: &str) -> Result<i64> {

@@ -14,7 +14,12 @@ use crate::{
     },
     error::{Error, Result},
     fragment::scratch::RowStore,
-    sql::{execute::memory::Held, expr::host::SetHandle, parse::Tree, plan::Body},
+    sql::{
+        execute::memory::Held,
+        expr::host::SetHandle,
+        parse::Tree,
+        plan::{Body, Node},
+    },
 };
 
 /// A running statement, read row by row.
@@ -69,6 +74,16 @@ impl RowReader {
     /// Whether its rows come from RETURNING, and not from a query, which may have data-modifying WITH queries.
     pub fn has_returning(&self) -> bool {
         self.is_change && !matches!(&self.cursor.statement.body, Body::Write(plan) if plan.change.is_none())
+    }
+
+    /// Whether it is a query that ends in LIMIT.
+    pub fn has_limit(&self) -> bool {
+        let Body::Query(plan) = &self.cursor.statement.body else { return false };
+        let mut plan: &Node = plan;
+        while let Node::Project { input, .. } = plan {
+            plan = input;
+        }
+        matches!(plan, Node::Limit { limit: Some(_), .. })
     }
 
     /// For a reader that may stop at any row: SKIP LOCKED then locks none ahead.

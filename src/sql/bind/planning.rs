@@ -27,7 +27,7 @@ pub(super) fn plan_query(plan: Logical, bind: &BindContext<'_>) -> Node {
 /// The same for one batch of a constraint's keys. Estimates miss recent rows and the transaction's own, and a scan for each batch
 /// would take quadratic time, so it uses an index wherever one fits.
 pub(super) fn plan_lookup(plan: Logical, bind: &BindContext<'_>) -> Node {
-    optimize::query(plan, &WithCatalog { is_lookup: true, ..WithCatalog::new(bind) }).0
+    optimize::query(plan, &WithCatalog::for_lookup(bind)).0
 }
 
 /// Whether the rows of a scan for which a condition holds are best read through several indexes.
@@ -47,6 +47,10 @@ pub(in crate::sql) struct WithCatalog<'a> {
 impl<'a> WithCatalog<'a> {
     pub fn new(bind: &'a BindContext<'a>) -> WithCatalog<'a> {
         WithCatalog { bind, is_lookup: false, subplan_rows: RefCell::default() }
+    }
+
+    pub fn for_lookup(bind: &'a BindContext<'a>) -> WithCatalog<'a> {
+        WithCatalog { is_lookup: true, ..WithCatalog::new(bind) }
     }
 }
 

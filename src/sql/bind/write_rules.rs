@@ -3,7 +3,7 @@
 use super::{
     BindContext, Binder,
     outdated_indexes::reason_in,
-    planning::{plan_lookup, plan_query},
+    planning::{WithCatalog, plan_lookup, plan_query},
     stored::Row,
 };
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     sql::{
         actor::Need,
         expr::{Comparison, Expr, functions::sequences::identity_value},
-        optimize,
+        optimize::{self, listed_keys::ListedKeys},
         parse::SourceText,
         plan::{
             JoinKind, Node,
@@ -61,7 +61,7 @@ pub fn generated_value(table: &Table, column: &Column, context: &BindContext<'_>
 }
 
 /// A query for `columns` and the key of the rows that have one of `keys` at `positions`. Where keys have several columns,
-/// it also finds rows that mix the values of different keys. NULL matches NULL. The columns are compared in `types`.
+/// it may also find rows that mix the values of different keys. NULL matches NULL. The columns are compared in `types`.
 pub fn rows_with_keys(
     table: &Arc<Table>,
     columns: &[usize],
@@ -69,13 +69,14 @@ pub fn rows_with_keys(
     keys: &[Vec<Value>],
     context: &BindContext<'_>,
 ) -> Node {
-    let mut filter = Vec::with_capacity(positions.len());
+    let (mut filter, mut operands) = (Vec::with_capacity(positions.len()), Vec::new());
     for (place, &position) in positions.iter().enumerate() {
         let (stored, data_type) = (table.columns[position].data_type, types[place]);
         let operand = || {
             let operand = Box::new(column(columns.partition_point(|other| *other < position), stored));
             if stored == data_type { operand } else { Box::new(Expr::Cast { operand, to: data_type, explicit: false }) }
         };
+        operands.extend((keys.len() > 1).then(|| *operand()));
         let mut values: Vec<&Value> = keys.iter().map(|key| &key[place]).filter(|value| !value.is_null()).collect();
         let has_null = values.len() < keys.len();
         values.sort_by(|left, right| left.compare(right));
@@ -97,6 +98,10 @@ pub fn rows_with_keys(
             Some(is_listed) if has_null => Expr::Or(vec![is_listed, is_null]),
             Some(is_listed) => is_listed,
         });
+    }
+    let listed = ListedKeys { table, columns, operands: &operands, keys, lists: &filter };
+    if let Some(plan) = listed.plan(&WithCatalog::for_lookup(context)) {
+        return plan;
     }
     plan_lookup(Logical::Scan { table: table.clone(), columns: columns.to_vec(), filter, with_key: true }, context)
 }

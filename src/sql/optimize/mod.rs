@@ -42,6 +42,7 @@ mod key_value;
 mod limit_through_join;
 mod limit_through_union;
 mod limits;
+pub(crate) mod listed_keys;
 mod lookup_keys;
 mod lower;
 mod narrowed_bounds;

@@ -66,6 +66,10 @@ fn check_calls(shape: Shape) {
             ("DECLARE c CURSOR FOR SELECT id FROM job WHERE id <= 1000 FOR UPDATE; MOVE ALL c", "MOVE 1000"),
             ("DECLARE c CURSOR FOR SELECT id FROM job FOR UPDATE SKIP LOCKED; MOVE 1000 c", "MOVE 1000"),
             ("DO $$BEGIN PERFORM FROM job LIMIT 1000 FOR UPDATE SKIP LOCKED; END$$", "DO"),
+            (
+                "DO $$DECLARE n INT; BEGIN FOR n IN SELECT id FROM job LIMIT 1000 FOR UPDATE SKIP LOCKED LOOP END LOOP; END$$",
+                "DO",
+            ),
         ] {
             assert!(calls(&meter, &mut worker, text, tag).await <= 100.0, "{text}");
         }
@@ -113,6 +117,11 @@ const LIMITED: &[(&str, &[u32])] = &[
     ),
     ("DECLARE c CURSOR FOR FREE; FETCH 3 c; FETCH c", &[21, 22, 24, 25]),
     ("DO $$DECLARE n INT; BEGIN FOR n IN FREE LOOP EXIT WHEN n = 22; END LOOP; END$$", &[21, 22]),
+    ("DO $$DECLARE n INT; BEGIN FOR n IN FREE LIMIT 9 LOOP IF n = 22 THEN RETURN; END IF; END LOOP; END$$", &[21, 22]),
+    (
+        "DO $$DECLARE n INT; BEGIN FOR n IN FREE LIMIT 4 LOOP DELETE FROM job WHERE id = n; END LOOP; END$$",
+        &[21, 22, 24, 25],
+    ),
     ("DO $$DECLARE n INT; c CURSOR FOR FREE; BEGIN OPEN c; FETCH c INTO n; FETCH c INTO n; END$$", &[21, 22]),
     ("DO $$DECLARE n INT; BEGIN FREE INTO n; END$$", &[21]),
 ];

@@ -4,12 +4,12 @@ use super::{
     Adjust, Machine, Plan,
     commit_tests::small,
     cost::{Meter, Shape, with_meter_of, with_meter_on},
-    statement_tests::ask,
+    statement_tests::{ask, shard},
     verify,
 };
 use distdb::{
     base::features::{Feature, Features},
-    coordinator::{FindingKind, Session, VerifyScope},
+    coordinator::{FindingKind, PartitionAction, Session, TableName, VerifyScope},
     txn::Broken,
 };
 use futures_lite::future::zip;
@@ -279,4 +279,156 @@ fn check_reused_keys(shape: Shape) {
 #[test]
 fn a_statement_runs_again_if_another_row_has_taken_a_key() {
     [ONE, THREE].into_iter().for_each(check_reused_keys);
+}
+
+#[test]
+fn deletes_of_other_rows_do_not_make_a_backfill_run_again() {
+    for shape in [ONE, THREE] {
+        with_pair(shape, ROWS, async |Pair { meter, mut large, mut other }| {
+            let writing = async {
+                meter.scenario.env.sleep(Duration::from_millis(50)).await;
+                for text in [
+                    "UPDATE acct SET bal = 5 WHERE id <= 20",
+                    "INSERT INTO acct SELECT generate_series(-200, -1)",
+                    "DELETE FROM acct WHERE id < -1; INSERT INTO acct VALUES (-2)",
+                    "DELETE FROM acct WHERE id = -1",
+                ] {
+                    run(&mut other, text).await;
+                }
+            };
+            zip(run(&mut large, &NUMBERED.replace("SLOW", SLOW)), writing).await;
+            assert_eq!(number(&mut large, "currval('calls')").await, ROWS + 20);
+            assert_eq!(number(&mut large, "SELECT sum(bal) FROM acct").await, ROWS + 100);
+        });
+    }
+}
+
+#[test]
+fn a_statement_runs_again_after_any_delete_of_a_key_value_row() {
+    with_pair(Shape::Single { cores: 1 }, 0, async |Pair { meter, mut large, .. }| {
+        let shard = shard(&meter.scenario.machines.all[0]);
+        let keys = Vec::from_iter((0..20_000_u32).map(u32::to_be_bytes));
+        let ((present, absent), key) = (keys.split_at(300), &keys[7][..]);
+        shard.local_batch(present.iter().map(|key| (&key[..], Some(&b""[..])))).await.unwrap();
+        for way in ["update", "unsynced", "range", "among many", "before many"] {
+            let reusing = async {
+                meter.scenario.env.sleep(Duration::from_millis(50)).await;
+                let others = absent.iter().map(|key| (&key[..], None));
+                match way {
+                    "update" => Ok(()),
+                    "range" => shard.local_delete_range(shard.key_value_partition(key), key, Some(&keys[8][..])).await,
+                    "among many" => shard.local_batch_unsynced(others.take(5000).chain([(key, None)])).await,
+                    _ => shard.local_batch_unsynced([(key, None)]).await,
+                }
+                .unwrap();
+                for some in absent.chunks(2000).filter(|_| way == "before many") {
+                    shard.local_batch_unsynced(some.iter().map(|key| (&key[..], None))).await.unwrap();
+                }
+                shard.local_batch([key, way.as_bytes()].map(|key| (key, Some(&b""[..])))).await.unwrap();
+            };
+            zip(run(&mut large, &format!("UPDATE kv.records SET value = 'set' WHERE {SLOW}")), reusing).await;
+            // Only a statement that runs again finds the new key.
+            let missed = number(&mut large, "SELECT count(*) FROM kv.records WHERE value <> 'set'").await;
+            assert_eq!(missed, i64::from(way == "update"), "{way}");
+        }
+    });
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Disruption {
+    Crash,
+    Handover,
+    Repartition,
+    NewIndex,
+}
+
+impl Disruption {
+    async fn cause(self, meter: &Meter) {
+        let machines = &meter.scenario.machines;
+        match self {
+            Disruption::Crash => machines.stop(&machines.all[2], false),
+            Disruption::Handover => {
+                shard(&machines.all[2]).tablets().raft().unwrap().all().iter().for_each(|it| it.must_yield.set(true));
+            }
+            Disruption::Repartition => {
+                for action in [PartitionAction::Merge { pids: [0, 1] }, PartitionAction::Split { pid: 0, key: None }] {
+                    meter
+                        .door(0, 0)
+                        .coordinator
+                        .partitions()
+                        .run(&TableName::table("acct"), action, true)
+                        .await
+                        .unwrap();
+                }
+            }
+            Disruption::NewIndex => drop(run(&mut meter.session(1, 0), "CREATE INDEX ON acct (bal, no)").await),
+        }
+    }
+}
+
+/// Where a statement stands when it is disrupted.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Moment {
+    BeforeFragments,
+    WaitingForLock,
+    BetweenReadAndWrite,
+}
+
+async fn check_disrupted(mut pair: Pair, disruption: Disruption, moment: Moment) {
+    const TRIGGER: &str = "
+        CREATE FUNCTION nap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(4); RETURN NEW; END $$;
+        CREATE TRIGGER t BEFORE UPDATE ON acct FOR EACH ROW WHEN (OLD.id = 9 AND OLD.bal = 10) EXECUTE FUNCTION nap()";
+    const REUSE: &str = "UPDATE acct SET id = -id WHERE id = 300; INSERT INTO acct VALUES (300, 0)";
+    let Pair { meter, large, other } = &mut pair;
+    let (setup, rest, then) = match moment {
+        Moment::BeforeFragments => ("", "WHERE SLOW", REUSE),
+        Moment::WaitingForLock => ("", ", checked = 1 WHERE SLOW", REUSE),
+        Moment::BetweenReadAndWrite => (TRIGGER, "WHERE SLOW", ""),
+    };
+    run(large, &format!("SELECT 1; {setup}")).await;
+    let sleep = |millis| meter.scenario.env.sleep(Duration::from_millis(millis));
+    let meanwhile = async {
+        sleep(50).await;
+        run(other, &format!("UPDATE acct SET bal = 10 WHERE id <= 20; {then}")).await;
+        if moment == Moment::WaitingForLock {
+            run(other, "BEGIN; SELECT id FROM acct WHERE id = 390 FOR UPDATE").await;
+        }
+        sleep(if moment == Moment::BeforeFragments { 0 } else { 500 }).await;
+        let releasing = async {
+            sleep(4000).await;
+            run(other, "ROLLBACK").await;
+        };
+        zip(disruption.cause(meter), releasing).await;
+    };
+    let text = format!("UPDATE acct SET bal = bal + 1 {}", rest.replace("SLOW", SLOW));
+    let (mut answer, ()) = zip(ask(large, &text), meanwhile).await;
+    // The client must retry a change whose writes the lost node has left unanswered. The counts show that it had no effect.
+    if disruption == Disruption::Crash
+        && answer.as_ref().is_err_and(|it| ["08006", "40001"].contains(&it.state().as_str()))
+    {
+        answer = ask(large, &text).await;
+    }
+    let (rows, case) = (ROWS + i64::from(then == REUSE), format!("{disruption:?} at {moment:?}"));
+    assert_eq!(answer.unwrap_or_else(|error| panic!("{case}: {error:?}")), format!("UPDATE {rows}"), "{case}");
+    let right = "SELECT count(*) FROM acct WHERE bal = CASE WHEN id BETWEEN 1 AND 20 THEN 11 ELSE 1 END";
+    assert_eq!(number(large, right).await, rows, "{case}");
+    if disruption != Disruption::Crash {
+        pair.check_indexes().await;
+    }
+}
+
+fn check_moments(disruption: Disruption) {
+    for moment in [Moment::BeforeFragments, Moment::WaitingForLock, Moment::BetweenReadAndWrite] {
+        with_pair(THREE, ROWS, async move |pair| check_disrupted(pair, disruption, moment).await);
+    }
+}
+
+#[test]
+fn a_recheck_changes_each_row_once_across_a_failover() {
+    [Disruption::Crash, Disruption::Handover].into_iter().for_each(check_moments);
+}
+
+#[test]
+fn a_recheck_changes_each_row_once_beside_moves_and_schema_changes() {
+    [Disruption::Repartition, Disruption::NewIndex].into_iter().for_each(check_moments);
 }

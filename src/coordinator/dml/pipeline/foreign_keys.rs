@@ -6,7 +6,7 @@
 
 use super::{
     Pipeline,
-    lookup::{Lookup, cast_to, exactly_as, identity, keys_at_once, types_at},
+    lookup::{KEYS_AT_ONCE, Lookup, cast_to, exactly_as, identity, keys_at_once, types_at},
     row_locks::lock_referenced,
     rows::{Row, Stage, at_positions, by_position},
     triggers::begin_change,
@@ -317,7 +317,7 @@ fn batches(reference: &Reference, events: Vec<Event>, context: &Context) -> Vec<
         let EventKind::Referenced { old, new } = &event.kind else { continue };
         let Some(key) = reference.translated(old, false, context) else { continue };
         let was_given = !given.is_empty() && given.contains(&of_parent(old));
-        if batch.keys.len() >= keys_at_once(&reference.child_positions) || was_given {
+        if batch.keys.len() >= KEYS_AT_ONCE || was_given {
             batches.push(std::mem::take(&mut batch));
             given.clear();
         }

@@ -6,7 +6,7 @@ use super::{
     rows::{Row, by_position},
 };
 use crate::{
-    base::{key, types::DataType, value::Value},
+    base::{hash::HashMap, key, types::DataType, value::Value},
     catalog::{Index, Table},
     coordinator::execution::{Execution, query::gather::Query},
     error::{Error, Result},
@@ -20,12 +20,12 @@ use crate::{
 };
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
-/// Keys that one query looks for.
-const KEYS_AT_ONCE: usize = 1024;
-/// The same for keys of several columns, where the query finds every combination of their values.
+/// Keys without NULLs that one query looks for.
+pub const KEYS_AT_ONCE: usize = 1024;
+/// The same for keys of several columns that may have NULLs, for which the query seeks every combination of their values.
 const COMPOSITE_KEYS_AT_ONCE: usize = 32;
 
-/// How many keys of these columns one [`Lookup`] should take.
+/// How many keys of these columns one [`Lookup`] should take, if they may have NULLs.
 pub fn keys_at_once(positions: &[usize]) -> usize {
     if positions.len() > 1 { COMPOSITE_KEYS_AT_ONCE } else { KEYS_AT_ONCE }
 }
@@ -39,7 +39,7 @@ pub struct Lookup<'t> {
     context: Arc<Context>,
     columns: Vec<usize>,
     /// The place of each key among those given; of equal ones, the first.
-    wanted: BTreeMap<Vec<u8>, usize>,
+    wanted: HashMap<Vec<u8>, usize>,
     query: Query,
     pub view: ReadView,
     pub origin: Origin,
@@ -107,13 +107,14 @@ impl<'t> Lookup<'t> {
     /// The next rows, as old rows whose `place` is that of their key; `None` after the last.
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Vec<Row>>> {
         let Some(batch) = execution.next_batch(&mut self.query).await? else { return Ok(None) };
-        let mut rows = Vec::with_capacity(batch.rows);
+        let (mut rows, mut found) = (Vec::with_capacity(batch.rows), Vec::new());
         for number in 0..batch.rows {
             let old = by_position(self.table, &self.columns, batch.columns.iter().map(|column| column.value(number)));
-            let compared = self.positions.iter().zip(&self.types).map(|(position, to)| {
-                cast_to(&old[*position], self.table.columns[*position].data_type, *to, &self.context)
-            });
-            let found = identity_in(&self.types, &compared.collect::<Result<Vec<_>>>()?);
+            found.clear();
+            for (position, to) in self.positions.iter().zip(&self.types) {
+                let value = cast_to(&old[*position], self.table.columns[*position].data_type, *to, &self.context)?;
+                push_identity(&value, *to, &mut found);
+            }
             let Some(&place) = self.wanted.get(&found) else { continue };
             rows.push(Row {
                 key: row_key(batch.columns.last().map(|keys| keys.value(number)))?,
@@ -142,9 +143,13 @@ pub fn identity<'v>(table: &Table, positions: &[usize], values: impl IntoIterato
 fn identity_in<'v>(types: &[DataType], values: impl IntoIterator<Item = &'v Value>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (data_type, value) in types.iter().zip(values) {
-        key::encode_value(value, data_type.with_value_keys(), false, false, &mut bytes);
+        push_identity(value, *data_type, &mut bytes);
     }
     bytes
+}
+
+fn push_identity(value: &Value, data_type: DataType, bytes: &mut Vec<u8>) {
+    key::encode_value(value, data_type.with_value_keys(), false, false, bytes);
 }
 
 /// The types of the columns at some stored positions.

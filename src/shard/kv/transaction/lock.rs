@@ -2,7 +2,7 @@
 
 use super::{Transaction, all, route};
 use crate::{
-    base::{boxed::boxed, ids::TabletId, lock_mode::LockMode},
+    base::{boxed::boxed, ids::TabletId, lock_mode::LockMode, time::Timestamp},
     catalog::{Catalog, system_tablet},
     error::Result,
     rpc::calls,
@@ -13,12 +13,54 @@ use std::{collections::BTreeMap, time::Duration};
 /// The most keys in one call.
 pub(super) const KEYS_PER_CALL: usize = 4096;
 
-fn positions_by_tablet(catalog: &Catalog, keys: &[Vec<u8>]) -> Result<BTreeMap<TabletId, Vec<usize>>> {
+pub(super) fn positions_by_tablet(catalog: &Catalog, keys: &[Vec<u8>]) -> Result<BTreeMap<TabletId, Vec<usize>>> {
     let mut by_tablet: BTreeMap<TabletId, Vec<usize>> = BTreeMap::new();
     for (position, key) in keys.iter().enumerate() {
         by_tablet.entry(route(catalog, key)?).or_default().push(position);
     }
     Ok(by_tablet)
+}
+
+/// How some rows are to be locked.
+pub(super) struct RowLocking {
+    pub statement: u32,
+    /// A row with a later version has changed.
+    pub snapshot: Timestamp,
+    pub tables: Vec<TableUse>,
+    pub request: LockRequest,
+    pub lock_timeout: Option<Duration>,
+}
+
+impl RowLocking {
+    /// Sends all tablets their keys at once, and tells what became of each key.
+    pub async fn send(
+        self,
+        transaction: &mut Transaction,
+        keys: &[Vec<u8>],
+        by_tablet: &BTreeMap<TabletId, Vec<usize>>,
+    ) -> Result<Vec<KeyState>> {
+        let RowLocking { statement, snapshot, tables, request, lock_timeout } = self;
+        transaction.contacted.extend(by_tablet.keys());
+        let (id, tables, kv) = (transaction.id, transaction.reading_tables(tables), transaction.kv.clone());
+        let parts = by_tablet.iter().flat_map(|(tablet, all)| all.chunks(KEYS_PER_CALL).map(|some| (*tablet, some)));
+        let parts: Vec<(TabletId, &[usize])> = parts.collect();
+        let call = |&(tablet, positions): &(TabletId, &[usize])| {
+            let (keys, tables) = (positions.iter().map(|position| keys[*position].clone()).collect(), tables.clone());
+            let expected = Expected::Nothing;
+            let call =
+                calls::LockKeys { transaction: id, snapshot, statement, keys, request, tables, lock_timeout, expected };
+            kv.router().call(tablet, call)
+        };
+        let replies = all(parts.iter().map(call).collect()).await?;
+        let mut states = vec![KeyState::Missing; keys.len()];
+        for ((tablet, positions), reply) in parts.into_iter().zip(replies) {
+            if reply.contains(&KeyState::Locked) {
+                transaction.participants.insert(tablet);
+            }
+            positions.iter().zip(reply).for_each(|(position, state)| states[*position] = state);
+        }
+        Ok(states)
+    }
 }
 
 impl Transaction {
@@ -31,37 +73,13 @@ impl Transaction {
         lock_timeout: Option<Duration>,
     ) -> Result<Vec<KeyState>> {
         self.begin_statement();
-        let (catalog, mut states) = (self.catalog(), vec![KeyState::Missing; keys.len()]);
-        let by_tablet = positions_by_tablet(&catalog, keys)?;
-        self.contacted.extend(by_tablet.keys());
-        let tables = self.reading_tables(tables);
-        let (transaction, snapshot, statement, kv) = (self.id, self.view().snapshot, self.statement, self.kv.clone());
-        let parts = by_tablet.iter().flat_map(|(tablet, all)| all.chunks(KEYS_PER_CALL).map(|some| (*tablet, some)));
-        let parts: Vec<(TabletId, &[usize])> = parts.collect();
-        let call = |&(tablet, positions): &(TabletId, &[usize])| {
-            let (keys, tables) = (positions.iter().map(|position| keys[*position].clone()).collect(), tables.clone());
-            let call = calls::LockKeys {
-                transaction,
-                snapshot,
-                statement,
-                keys,
-                request,
-                tables,
-                lock_timeout,
-                expected: Expected::Nothing,
-            };
-            kv.router().call(tablet, call)
-        };
-        let replies = all(parts.iter().map(call).collect()).await?;
-        for ((tablet, positions), reply) in parts.into_iter().zip(replies) {
-            if reply.contains(&KeyState::Locked) {
-                self.participants.insert(tablet);
-            }
-            for (position, state) in positions.iter().zip(reply) {
-                if state == KeyState::Missing {
-                    self.reads.key(tablet, keys[*position].clone());
-                }
-                states[*position] = state;
+        let by_tablet = positions_by_tablet(&self.catalog(), keys)?;
+        let locking =
+            RowLocking { statement: self.statement, snapshot: self.view().snapshot, tables, request, lock_timeout };
+        let states = locking.send(self, keys, &by_tablet).await?;
+        for (tablet, positions) in by_tablet {
+            for position in positions.into_iter().filter(|position| states[*position] == KeyState::Missing) {
+                self.reads.key(tablet, keys[position].clone());
             }
         }
         Ok(states)

@@ -2,17 +2,17 @@
 //!
 //! They only keep a row from changing once more. Its write is still checked against the snapshot at which it was read.
 
-use super::{Transaction, all, lock::KEYS_PER_CALL, route};
+use super::{
+    Transaction, all,
+    lock::{RowLocking, positions_by_tablet},
+};
 use crate::{
     base::{ids::TabletId, lock_mode::LockMode, time::Timestamp},
     error::Result,
     rpc::calls,
-    txn::{Expected, KeyState, LockRequest, TableUse},
+    txn::{KeyState, LockRequest, TableUse},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 /// Which rows a request locks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,38 +52,20 @@ impl RecheckLocks {
         keys: &[Vec<u8>],
         pass: LockPass,
     ) -> Result<Vec<Vec<u8>>> {
-        let (catalog, mut by_tablet) = (transaction.catalog(), BTreeMap::<TabletId, Vec<&Vec<u8>>>::new());
-        for key in keys {
-            by_tablet.entry(route(&catalog, key)?).or_default().push(key);
-        }
+        let by_tablet = positions_by_tablet(&transaction.catalog(), keys)?;
         self.tablets.extend(by_tablet.keys());
-        transaction.contacted.extend(by_tablet.keys());
         let snapshot = if pass == LockPass::Unchanged { transaction.view().snapshot } else { Timestamp::MAX };
         let request =
             LockRequest { mode: self.mode, waits: pass == LockPass::All, skips_changed: true, is_covered: false };
-        let parts = by_tablet.iter().flat_map(|(tablet, all)| all.chunks(KEYS_PER_CALL).map(|some| (*tablet, some)));
-        let parts = Vec::from_iter(parts);
-        let calls = parts.iter().map(|(tablet, keys)| {
-            let call = calls::LockKeys {
-                transaction: transaction.id,
-                snapshot,
-                statement: self.statement,
-                keys: keys.iter().copied().cloned().collect(),
-                request,
-                tables: transaction.reading_tables(Vec::from_iter(self.table)),
-                lock_timeout: self.lock_timeout,
-                expected: Expected::Nothing,
-            };
-            transaction.kv.router().call(*tablet, call)
-        });
-        let (replies, mut skipped) = (all(calls.collect()).await?, Vec::new());
-        for ((tablet, keys), states) in parts.into_iter().zip(replies) {
-            transaction.participants.extend(states.contains(&KeyState::Locked).then_some(tablet));
-            skipped.extend(
-                keys.iter().zip(states).filter(|(_, it)| *it == KeyState::Skipped).map(|(key, _)| key.to_vec()),
-            );
-        }
-        Ok(skipped)
+        let (statement, tables, lock_timeout) = (self.statement, Vec::from_iter(self.table), self.lock_timeout);
+        let locking = RowLocking { statement, snapshot, tables, request, lock_timeout };
+        let states = locking.send(transaction, keys, &by_tablet).await?;
+        Ok(keys
+            .iter()
+            .zip(states)
+            .filter(|(_, state)| *state == KeyState::Skipped)
+            .map(|(key, _)| key.clone())
+            .collect())
     }
 
     /// Whether any of a few locked rows may have been deleted after `snapshot`, so that its key now belongs to another row.
