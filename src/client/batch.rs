@@ -5,7 +5,7 @@
 
 use super::{dispatch::completion_unknown, ended, lock, multi_batch::Replicated};
 use crate::{
-    env::wait::Stopwatch,
+    env::wait::{Answer, Promise, Stopwatch, oneshot},
     error::{Effect, Result},
     transport::kv::{BatchResults, Call, ItemEffect, ItemResult, batch::Packer},
 };
@@ -59,6 +59,8 @@ struct Shared {
     results: OnceLock<Result<Results>>,
     /// By place.
     wakers: Mutex<Vec<Option<Waker>>>,
+    /// Dropped with the last ticket.
+    collected: OnceLock<Promise<()>>,
 }
 
 /// An operation's place in a batch.
@@ -70,7 +72,11 @@ pub(super) struct Ticket {
 
 impl Batch {
     pub fn new(kind: Kind, age: Stopwatch) -> Batch {
-        let shared = Arc::new(Shared { results: OnceLock::new(), wakers: Mutex::new(Vec::with_capacity(USUAL_ITEMS)) });
+        let shared = Arc::new(Shared {
+            results: OnceLock::new(),
+            collected: OnceLock::new(),
+            wakers: Mutex::new(Vec::with_capacity(USUAL_ITEMS)),
+        });
         Batch { kind, packer: Packer::default(), count: 0, clock: 0, age, shared }
     }
 
@@ -82,6 +88,13 @@ impl Batch {
         self.count += 1;
         self.clock = self.clock.max(item.clock);
         Some(Ticket { shared: self.shared.clone(), place: self.count - 1, age })
+    }
+
+    /// Resolves when it has been answered, and all callers have taken their results or left.
+    pub fn collected(&self) -> Answer<()> {
+        let (promise, collected) = oneshot();
+        self.shared.collected.get_or_init(|| promise);
+        collected
     }
 
     pub fn take_call(&mut self) -> Call {

@@ -21,6 +21,11 @@ use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 const IN_FLIGHT_MAX: usize = CALLS_PER_LINK_MAX;
 /// How often all targets of a namespace are chosen again, so that batches return to a replica that was lost.
 const ROUTES_TIME: Duration = Duration::from_secs(1);
+/// A batch of so many gets counts as in flight until its callers have taken their results. Otherwise the first of them to return
+/// would find the lane idle and leave alone, and a request costs as much as dozens of its gets.
+const COLLECTED_ITEMS_MIN: usize = 8;
+/// The limit of that wait, since a caller may never poll its future again.
+const COLLECTION_MAX: Duration = Duration::from_millis(2);
 
 /// The requests in flight of one driver.
 pub(super) struct Batcher {
@@ -52,9 +57,12 @@ impl Batcher {
             let (this, count) = (self.clone(), batch.count);
             let sending = async move {
                 this.begin_request().await;
+                let collected = (lane.kind == Kind::Get && count >= COLLECTED_ITEMS_MIN).then(|| batch.collected());
                 let is_multi_leader = this.send_batch(&lane, batch).await;
                 this.correct_routes(&lane.namespace, None);
-                // Only after all its callers were woken, or the first of them to return would leave alone.
+                if let Some(collected) = collected {
+                    this.env.timeout(COLLECTION_MAX, collected).await;
+                }
                 this.lanes.finish(lane, count, is_multi_leader);
                 this.end_request();
                 this.send_due();

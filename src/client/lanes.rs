@@ -1,6 +1,6 @@
 //! The batches that wait for each server. Callers fill them on their own threads, and wake the driver's thread only when one is due.
 //!
-//! No timer is involved. An operation leaves at once if its lane has no batch in flight. Otherwise it may wait for an answer, or for
+//! An operation leaves at once if its lane has no batch in flight. Otherwise it may wait for an answer, or for
 //! enough others to join it ([`Lane::is_due`]).
 //!
 //! The routes are hints. A server leaves the keys of others undone, and the single calls that follow correct the routes.
