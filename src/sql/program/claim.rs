@@ -58,8 +58,8 @@ impl ClaimProgram {
             && matches!(clause.mode, RowLockMode::Update | RowLockMode::NoKeyUpdate)
             && !matches!(&limit, Operand::Constant(count) if count.as_integer() != Some(1))
             // A page has no column for the user key, which `ctid` reads.
-&& !scan.filter.iter().any(|filter| columns_of(filter).contains(&scan.columns.len()))
-&& scan.table.key_positions().eq([*scan.columns.get(key_column)?]);
+            && !scan.filter.iter().any(|filter| columns_of(filter).contains(&scan.columns.len()))
+            && scan.table.key_positions().eq([*scan.columns.get(key_column)?]);
         is_claim.then_some(())?;
         let by_key = change_by_key(statement, catalog).filter(|it| it.change.table.id == scan.table.id)?;
         let scan = Scan { with_key: false, ..scan.clone() };

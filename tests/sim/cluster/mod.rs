@@ -27,6 +27,8 @@ mod boot;
 mod cascade_tests;
 #[cfg(test)]
 mod catalog_lookup_tests;
+#[cfg(test)]
+mod claim_fault_tests;
 mod client;
 #[cfg(test)]
 mod clock_tests;
