@@ -35,23 +35,28 @@ pub(super) struct CommitBounds {
 
 /// Collects the bounds of SSTables, by their numbers, while they are written.
 #[derive(Default)]
-pub(super) struct WrittenCommits(BTreeMap<u64, NewestCommits>);
+pub(super) struct WrittenCommits(Vec<(u64, Option<StorageId>, Timestamp)>);
 
 impl WrittenCommits {
-    /// Must be called for all versions of an SSTable, or for none.
+    /// Must be called for all versions of an SSTable, or for none. The newest of several in one storage may stand for the others.
     #[inline]
     pub fn note(&mut self, table: u64, key: &[u8], at: Timestamp, is_provisional: bool) {
-        let commits = self.0.entry(table).or_default();
-        if !is_provisional {
-            let newest = commits.entry(storage_of(key)).or_insert(at);
-            *newest = at.max(*newest);
+        let (storage, at) = (storage_of(key), if is_provisional { Timestamp::MIN } else { at });
+        match self.0.last_mut() {
+            Some(last) if (last.0, last.1) == (table, storage) => last.2 = at.max(last.2),
+            _ => self.0.push((table, storage, at)),
         }
     }
 
     /// Hands the bounds to the SSTables, once these are in the tree.
-    pub fn attach(mut self, version: &Version) {
+    pub fn attach(self, version: &Version) {
+        let mut by_table = BTreeMap::<u64, NewestCommits>::new();
+        for (table, storage, at) in self.0 {
+            let newest = by_table.entry(table).or_default().entry(storage).or_insert(at);
+            *newest = at.max(*newest);
+        }
         for table in version.tables() {
-            if let Some(commits) = self.0.remove(&table.meta.number) {
+            if let Some(commits) = by_table.remove(&table.meta.number) {
                 table.commit_bounds.ordinary.get_or_init(|| commits);
             }
         }

@@ -6,6 +6,7 @@
 //! Invariants: an open table's file exists; it is removed only after the last holder of the table is gone, by the
 //! background task that empties `Store::garbage` (nothing is removed in `Drop`).
 
+use super::ahead::StoredBlocks;
 use super::cache::{Content, Name};
 use super::conflicts::CommitBounds;
 use super::manifest::edit::TableMeta;
@@ -13,6 +14,7 @@ use super::memory::SharedMemory;
 use super::options::Options;
 use super::resident::PinnedBlocks;
 use super::table::block::{Block, BlockCursor, Malformed};
+use super::table::cluster;
 use super::table::directory::Directory;
 use super::table::filter::Filter;
 use super::table::format::{self, Handle};
@@ -60,6 +62,8 @@ pub struct Store {
     pub skips_damage: bool,
     pub bytes_read: Cell<u64>,
     pub bytes_written: Cell<u64>,
+    /// Entries that compactions have copied with their blocks.
+    pub copied_entries: Cell<u64>,
     pub metadata_bytes: Cell<usize>,
 }
 
@@ -82,6 +86,7 @@ impl Store {
             skips_damage: options.skips_damage,
             bytes_read: Cell::new(0),
             bytes_written: Cell::new(0),
+            copied_entries: Cell::new(0),
             metadata_bytes: Cell::new(0),
         })
     }
@@ -283,6 +288,16 @@ impl Table {
         self.cached_filter(self.metadata.part_for(key, Timestamp::MAX)).is_none_or(|filter| filter.may_contain(hash))
     }
 
+    /// Whether an index block in memory shows that no key begins with `start`. `index` is any cursor.
+    pub(super) fn index_rules_out(&self, start: &[u8], index: &mut BlockCursor) -> bool {
+        let Some(block) = self.cached_index(self.metadata.part_for(start, Timestamp::MAX)) else { return false };
+        index.enter(block);
+        let is_absent = index.seek(start, Timestamp::MAX) == Ok(true)
+            && cluster::rules_out(index.key(), index.value().unwrap_or_default(), start);
+        index.leave();
+        is_absent
+    }
+
     /// A part's filter if it is pinned, with its directory if it has one.
     #[inline]
     pub(super) fn pinned_part(&self, part: usize) -> Option<(&Rc<Filter>, Option<&Directory>)> {
@@ -375,7 +390,17 @@ impl Table {
 
     /// Reads data blocks that lie side by side, ascending or descending; keeps them in the cache if `keep`. Gives only the first
     /// ones if these are long, since a few stored bytes may stand for many; always at least one.
-    pub async fn load_data(&self, handles: &[Handle], keep: bool) -> Result<Vec<Rc<Block>>> {
+    pub fn load_data<'a>(&'a self, handles: &'a [Handle], keep: bool) -> impl Future<Output = Result<Vec<Rc<Block>>>> {
+        self.load_data_and_stored(handles, keep, None)
+    }
+
+    /// The same. `stored` gets the file's bytes of the blocks that are returned, if these ascend.
+    pub(super) async fn load_data_and_stored(
+        &self,
+        handles: &[Handle],
+        keep: bool,
+        stored: Option<&mut StoredBlocks>,
+    ) -> Result<Vec<Rc<Block>>> {
         let (Some(first), Some(last)) = (handles.first(), handles.last()) else { return Ok(Vec::new()) };
         let start = first.offset.min(last.offset);
         let bytes = self.read(start, first.end().max(last.end())).await?;
@@ -394,6 +419,9 @@ impl Table {
             if restored_bytes >= READ_AHEAD_BYTES_MAX {
                 break;
             }
+        }
+        if let Some(stored) = stored.filter(|_| first.offset == start) {
+            stored.fill(self.meta.number, start, &bytes[..(handles[blocks.len() - 1].end() - start) as usize]);
         }
         Ok(blocks)
     }

@@ -5,11 +5,16 @@
 //!
 //! Who looks at the tree as it is now may follow hints that lookups before have left in the cache.
 
+mod vacancy;
+
+pub use vacancy::Vacancy;
+
 use super::cache::Hinted;
 use super::engine::Engine;
 use super::file::{Store, Table};
 use super::retention::View;
 use super::table::block::{Block, BlockCursor, Route, Span};
+use super::table::cluster;
 use super::table::filter::{self, Filter};
 use super::table::format::Handle;
 use super::table::metadata::read_handle;
@@ -153,6 +158,9 @@ pub fn find(
             return Ok(Lookup::Found(Version { at, value }));
         }
     }
+    if snapshot.version.vacancy.covers(key) {
+        return Ok(Lookup::Absent);
+    }
     match held.hints.and_then(|store| find_hinted(store, snapshot, hash, key, from, accept)) {
         Some(version) => Ok(Lookup::Found(version)),
         None => find_in_tables(snapshot, held, &mut scratch.borrow_mut(), (key, hash), from, accept),
@@ -168,8 +176,9 @@ fn find_in_tables(
     from: Timestamp,
     accept: &dyn Fn(Timestamp) -> Option<Timestamp>,
 ) -> Result<Lookup> {
-    let mut is_newest = true;
+    let (mut is_newest, mut has_searched) = (true, false);
     for table in snapshot.version.tables_for(key) {
+        has_searched = true;
         let mut search = TableSearch { table, held, key, hash, accept, is_newest };
         match search.by_directory(from) {
             Some(Some(version)) => return Ok(Lookup::Found(version)),
@@ -184,6 +193,10 @@ fn find_in_tables(
             Lookup::Absent => {}
             other => return Ok(other),
         }
+    }
+    // Writes ask for the newest version. Reads seldom miss many adjacent keys.
+    if has_searched && from == Timestamp::MAX {
+        snapshot.version.vacancy.note_miss(key, &snapshot.version.runs, &mut scratch.index);
     }
     Ok(Lookup::Absent)
 }
@@ -247,7 +260,11 @@ impl TableSearch<'_> {
         let metadata = &self.table.metadata;
         let mut part = metadata.part_for(self.key, from);
         while let Some(place) = metadata.parts.get(part) {
-            let Some(filter) = self.held.filter(self.table, part) else { return Ok(self.need(What::Part(part))) };
+            let Some(filter) = self.held.filter(self.table, part) else {
+                // So the filters of clustered keys, which are larger than their index blocks, need not stay in memory.
+                let is_absent = self.table.index_rules_out(self.key, &mut scratch.index);
+                return Ok(if is_absent { Lookup::Absent } else { self.need(What::Part(part)) });
+            };
             if !filter.may_contain(self.hash) {
                 return Ok(Lookup::Absent);
             }
@@ -258,6 +275,9 @@ impl TableSearch<'_> {
             while found {
                 let value = scratch.index.value().unwrap_or_default();
                 let handle = read_handle(value, &mut 0, place.filter.offset).map_err(&damage)?;
+                if cluster::rules_out(scratch.index.key(), value, self.key) {
+                    return Ok(Lookup::Absent);
+                }
                 match self.search_block(scratch, handle, from)? {
                     Lookup::Absent if scratch.index.key() == self.key => {}
                     other => return Ok(other),

@@ -38,7 +38,7 @@ pub struct Options {
     pub block_bytes: usize,
     /// Entries between two full keys in a block.
     pub restart_interval: usize,
-    /// Filter size; 10 lets about one lookup in a hundred through in vain.
+    /// Filter size; 10 lets about one lookup in a hundred through in vain. Tables of levels 0 and 1 over older ones get 8/5 of it.
     pub filter_bits_per_key: usize,
     /// How blocks are stored.
     pub compression: Compression,

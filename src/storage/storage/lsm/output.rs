@@ -12,7 +12,7 @@ use super::ingest::Sstable;
 use super::manifest::edit::TableMeta;
 use super::memtable::{MemoryCursor, Memtable};
 use super::merge::Merge;
-use super::run::Walk;
+use super::run::{Walk, whole::WholeBlock};
 use super::table::builder::{Shape, TableBuilder};
 use super::writer::TableWriter;
 use crate::base::ids::StorageId;
@@ -69,6 +69,8 @@ pub struct Output<'a> {
     commits: WrittenCommits,
     /// Hears from time to time how many entries [`Output::write_all`] has read.
     pub on_progress: Option<&'a dyn Fn(u64)>,
+    /// The level that the tables are for.
+    pub level: usize,
 }
 
 /// The bounds of each part of a table, and about its uncompressed bytes.
@@ -97,6 +99,7 @@ impl<'a> Output<'a> {
             finished: Vec::new(),
             commits: WrittenCommits::default(),
             on_progress: None,
+            level: 0,
         }
     }
 
@@ -137,7 +140,7 @@ impl<'a> Output<'a> {
         keeper: &mut Keeper,
         may_be_deeper: &dyn Fn(&[u8]) -> bool,
     ) -> Result<()> {
-        let mut steps = 0;
+        let (mut steps, mut reported) = (0, 0);
         loop {
             match merge.step()? {
                 Walk::Entry => {}
@@ -147,15 +150,27 @@ impl<'a> Output<'a> {
                     continue;
                 }
             }
-            let Some(source) = merge.current() else { return Err(Error::internal("a merge without a source")) };
-            let key = source.key();
-            match keeper.decide(key, source.timestamp(), source.is_live(), may_be_deeper) {
-                Verdict::Drop => {}
-                Verdict::Keep(at) => self.add(key, at, source.value(), false).await?,
-                Verdict::KeepOpen(at) => self.add(key, at, source.value(), true).await?,
+            if let Some(entries) = self.copy_block(merge, keeper)? {
+                steps += entries;
+            } else {
+                let Some(source) = merge.current() else { return Err(Error::internal("a merge without a source")) };
+                let (key, written_at, live) = source.version();
+                let verdict = keeper.decide(key, written_at, live, may_be_deeper);
+                if let Verdict::Keep(at) | Verdict::KeepOpen(at) = verdict {
+                    if self.needs_table_for(key) {
+                        self.begin(key).await?;
+                    }
+                    self.add(key, at, source.value(), matches!(verdict, Verdict::KeepOpen(_)))?;
+                }
+                steps += 1;
             }
-            steps += 1;
-            if steps % STEP_ENTRIES == 0 {
+            if let Some(writer) = &mut self.current
+                && writer.is_due()
+            {
+                writer.drain().await?;
+            }
+            if steps - reported >= STEP_ENTRIES {
+                reported = steps;
                 if let Some(report) = self.on_progress {
                     report(steps as u64);
                 }
@@ -170,9 +185,8 @@ impl<'a> Output<'a> {
         cursor.seek(&[], Timestamp::MAX);
         let mut steps = 0;
         while let Some(entry) = cursor.entry() {
-            if self.current.as_ref().is_none_or(|writer| self.is_cut_before(writer, entry.key)) {
-                self.close().await?;
-                let writer = self.begin().await?;
+            if self.needs_table_for(entry.key) {
+                let writer = self.begin(entry.key).await?;
                 if open {
                     writer.builder.note_provisional(at);
                 }
@@ -191,24 +205,31 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    async fn add(&mut self, key: &[u8], at: Timestamp, value: Option<&[u8]>, open: bool) -> Result<()> {
-        if self.current.as_ref().is_some_and(|writer| self.is_cut_before(writer, key)) {
-            self.close().await?;
-        }
-        let writer = match &mut self.current {
-            Some(writer) => writer,
-            None => self.begin().await?,
-        };
-        let number = writer.number();
+    #[inline]
+    fn add(&mut self, key: &[u8], at: Timestamp, value: Option<&[u8]>, open: bool) -> Result<()> {
+        let Some(writer) = &mut self.current else { return Err(Error::internal("a table that was not begun")) };
         writer.add(key, at, value);
         if open {
             writer.builder.note_provisional(at);
         }
-        if writer.is_due() {
-            writer.drain().await?;
-        }
-        self.commits.note(number, key, at, open);
+        self.commits.note(writer.number(), key, at, open);
         Ok(())
+    }
+
+    /// Copies the block that begins at the merge's current version, if all of it stays as it is. Returns the number of its entries.
+    #[inline]
+    fn copy_block(&mut self, merge: &mut Merge, keeper: &Keeper) -> Result<Option<usize>> {
+        let Some(mut block) = WholeBlock::at(merge) else { return Ok(None) };
+        let may_copy = self.avoided.is_none()
+            && !self.needs_table_for(block.key())
+            && keeper.keeps_all((block.key(), block.end()), block.times);
+        let Some(writer) = self.current.as_mut().filter(|_| may_copy) else { return Ok(None) };
+        if !block.copy_to(&mut writer.builder)? {
+            return Ok(None);
+        }
+        self.commits.note(writer.number(), block.key(), block.times.1, false);
+        self.store.copied_entries.update(|entries| entries + block.entries as u64);
+        Ok(Some(block.entries))
     }
 
     /// Writes tables that are built already.
@@ -221,14 +242,26 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    fn is_cut_before(&self, writer: &TableWriter, key: &[u8]) -> bool {
+    #[inline]
+    fn needs_table_for(&self, key: &[u8]) -> bool {
+        let Some(writer) = &self.current else { return true };
         self.cuts.is_before(&writer.builder, key)
             || self.saves_rewriting(writer.builder.last_key(), key)
             || self.avoided.as_deref().is_some_and(|avoided| writer.builder.last_key() < avoided && avoided < key)
     }
 
-    async fn begin(&mut self) -> Result<&mut TableWriter> {
-        let writer = TableWriter::create(self.store, self.shape, (self.next_number)()).await?;
+    /// The upper levels have few of the keys but most of the filters that a lookup probes, so more bits there save most of the reads
+    /// for absent keys. A table that lies over nothing may be moved to the last level as it is.
+    fn shape_from(&self, first: &[u8]) -> Shape {
+        let is_upper = self.level <= 1 && self.below.iter().any(|table| table.meta.overlaps(first, first));
+        let bits = self.shape.filter_bits_per_key;
+        Shape { filter_bits_per_key: if is_upper { bits * 8 / 5 } else { bits }, ..self.shape }
+    }
+
+    /// Ends the current table, and begins one for the keys from `first` on.
+    async fn begin(&mut self, first: &[u8]) -> Result<&mut TableWriter> {
+        self.close().await?;
+        let writer = TableWriter::create(self.store, self.shape_from(first), (self.next_number)()).await?;
         self.begun.push(writer.number());
         Ok(self.current.insert(writer))
     }

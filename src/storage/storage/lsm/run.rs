@@ -6,6 +6,7 @@
 //! Invariant: between two calls the cursor stands on an entry, or is deferred, or waits for a block at `stage`, or is at its end.
 
 mod walk;
+pub mod whole;
 
 pub use walk::{Reading, Walk};
 
@@ -370,6 +371,7 @@ impl RunCursor {
             return Stage::End;
         };
         self.stamp = table.meta.stamp;
+        self.ahead.enter(table.meta.number);
         if matches!(self.goal, Goal::Seek(..)) {
             table.store().memory.reads().seeks.update(|count| count + 1);
         }
@@ -472,7 +474,7 @@ impl RunCursor {
     }
 
     async fn read_ahead(&mut self, table: &Table, handles: Vec<Handle>) -> Result<()> {
-        let blocks = table.load_data(&handles, self.reading.keep).await?;
+        let blocks = table.load_data_and_stored(&handles, self.reading.keep, self.ahead.stored.as_deref_mut()).await?;
         let used_bytes: usize = handles.iter().take(blocks.len()).map(|handle| handle.len as usize).sum();
         self.window_bytes = match self.window_bytes {
             // They compress so well that the rest was read in vain.

@@ -178,7 +178,7 @@ impl Table {
             let damage = self.damage(part.index.offset);
             let mut more = blocks.advance().map_err(&damage)?;
             while more {
-                let mut handles: Vec<(Handle, Vec<u8>)> = Vec::new();
+                let mut handles: Vec<(Handle, [Vec<u8>; 2])> = Vec::new();
                 let mut bytes = 0;
                 while more && bytes < STEP_BYTES {
                     let handle = read_handle(blocks.value().unwrap_or_default(), &mut 0, part.filter.offset);
@@ -187,17 +187,17 @@ impl Table {
                         break;
                     }
                     bytes += u64::from(handle.len);
-                    handles.push((handle, blocks.key().to_vec()));
+                    handles.push((handle, [blocks.key().to_vec(), blocks.value().unwrap_or_default().to_vec()]));
                     more = blocks.advance().map_err(&damage)?;
                 }
                 let places: Vec<Handle> = handles.iter().map(|(handle, _)| *handle).collect();
                 let mut done = 0;
                 while done < places.len() {
                     for block in self.load_data(&places[done..], false).await? {
-                        let (handle, last) = &handles[done];
+                        let (handle, index_entry) = &handles[done];
                         let mut entries = BlockCursor::default();
                         entries.enter(block);
-                        self.read_block(entries, handle.offset, last, &filter, &mut progress, &mut visit)?;
+                        self.read_block(entries, handle.offset, index_entry, &filter, &mut progress, &mut visit)?;
                         self.store().env.yield_if_needed().await;
                         done += 1;
                     }
@@ -218,7 +218,7 @@ impl Table {
         &self,
         mut entries: BlockCursor,
         offset: u64,
-        last: &[u8],
+        [last, index_value]: &[Vec<u8>; 2],
         filter: &filter::Filter,
         progress: &mut Progress,
         visit: &mut impl FnMut(StoredVersion<'_>) -> Result<()>,
@@ -236,8 +236,11 @@ impl Table {
             if order != Ordering::Less {
                 return wrong("keys out of their order");
             }
-            if key > last {
+            if key > &last[..] {
                 return wrong("a key behind the one that the index gives for its block");
+            }
+            if super::table::cluster::rules_out(last, index_value, key) {
+                return wrong("a key without the prefix that the index gives for its block");
             }
             if !filter.may_contain(filter::hash(key)) {
                 return wrong("a key that the filter does not let through");

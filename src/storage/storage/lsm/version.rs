@@ -8,6 +8,7 @@
 use super::deleted::{Deleted, DeletedRange};
 use super::file::Table;
 use super::head::Fences;
+use super::lookup::Vacancy;
 use super::memtable::Memtable;
 use crate::base::time::Timestamp;
 use crate::storage::log::LogPosition;
@@ -23,6 +24,7 @@ pub struct Version {
     ends: Vec<Fences>,
     /// Ranges of keys that were deleted, as the manifest has them.
     pub deleted: Vec<Rc<DeletedRange>>,
+    pub vacancy: Vacancy,
 }
 
 /// A memtable that takes no more writes, waiting to be flushed.
@@ -67,7 +69,7 @@ impl Version {
         let zero = levels.first().into_iter().flatten().map(std::slice::from_ref);
         let deeper = levels.iter().skip(1).map(Vec::as_slice).filter(|tables| !tables.is_empty());
         let runs = zero.chain(deeper).map(Rc::from).collect();
-        Version { ends: ends.collect(), runs, levels, deleted }
+        Version { ends: ends.collect(), runs, levels, deleted, vacancy: Vacancy::default() }
     }
 
     /// All tables.

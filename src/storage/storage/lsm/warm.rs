@@ -17,6 +17,9 @@ use std::{
 
 /// Readers soon have a smaller SSTable in the cache by themselves, and it takes little room when it is gone.
 const RAW_BYTES_MIN: u64 = 2 << 20;
+/// A tree with so many times the cache's size is not warmed. If it had readers they would fill the cache, and without them each
+/// compaction would free the room for reading its output once more.
+const CACHES_PER_TREE_MAX: u64 = 4;
 /// Blocks fetched by one read.
 const READ_BLOCKS: usize = 32;
 
@@ -97,7 +100,9 @@ async fn read(engine: &Engine, table: &Table) -> Result<()> {
             && engine.level_zero_depth.get() < engine.options.level_zero_depth
             && !table.is_obsolete()
     };
-    if engine.store.memory.cache_bytes_max() < RAW_BYTES_MIN as usize {
+    let cache_bytes = engine.store.memory.cache_bytes_max() as u64;
+    let tree_bytes: u64 = engine.current().version.tables().map(|table| table.meta.properties.raw_bytes).sum();
+    if cache_bytes < RAW_BYTES_MIN || tree_bytes / CACHES_PER_TREE_MAX > cache_bytes {
         return Ok(());
     }
     for part in (0..table.metadata.parts.len()).take_while(|_| is_useful()) {

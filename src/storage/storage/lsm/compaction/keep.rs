@@ -126,6 +126,15 @@ impl Keeper {
         if !live && !may_be_deeper(key) { Verdict::Drop } else { Verdict::Keep(counts) }
     }
 
+    /// Whether [`Keeper::decide`] would keep the next versions unchanged, so that it need not see them. They are live, of one index,
+    /// between these keys and times, and no other version of their keys follows.
+    pub(crate) fn keeps_all(&self, (first, last): (&[u8], &[u8]), (oldest, newest): (Timestamp, Timestamp)) -> bool {
+        self.key != first
+            && !self.gone.has(first)
+            && self.provisional.within(oldest, newest).next().is_none()
+            && !self.deleted.iter().any(|range| range.touches(first, last))
+    }
+
     fn keep_open(&mut self, at: Timestamp) -> Verdict {
         if self.last == Some(at) {
             return Verdict::Drop;

@@ -20,7 +20,7 @@ use crate::storage::lsm::manifest::edit::{Edit, LEVELS, State, TableMeta};
 use crate::storage::lsm::merge::{Merge, Source};
 use crate::storage::lsm::output::{Cuts, Output};
 use crate::storage::lsm::retention::Resolution;
-use crate::storage::lsm::run::{Reading, RunCursor};
+use crate::storage::lsm::run::{Reading, RunCursor, whole};
 use crate::storage::lsm::table::builder::Shape;
 use crate::storage::lsm::throttle::credit;
 use crate::storage::lsm::version::Version;
@@ -250,6 +250,7 @@ async fn merge(
     let on_progress = |done: u64| engine.merged_depth.set(credit(depth, (done, entries), options));
     let mut output = Output::new(&engine.store, Shape::from(options), cuts, &next_number);
     output.on_progress = Some(&on_progress);
+    output.level = target;
     output.spare(version.levels.iter().skip(target + 1).flatten());
     output.separate_indexes_of(inputs.iter().map(|(_, table)| table));
     let mut merge = Merge::new(sources(inputs, options.read_ahead_bytes), true);
@@ -297,6 +298,7 @@ fn sources(inputs: Vec<(usize, Rc<Table>)>, read_ahead_bytes: usize) -> Vec<Sour
     }
     let source = |(_, tables)| {
         let mut run = RunCursor::new(tables, true, Bound::Unbounded, reading);
+        whole::keep_stored(&mut run);
         run.seek(None);
         Source::Run(Box::new(run))
     };

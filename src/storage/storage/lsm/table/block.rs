@@ -153,6 +153,11 @@ impl Block {
         self.bytes.len() + size_of_val(&*self.restarts) + size_of::<Block>()
     }
 
+    /// What [`Block::new`] was given.
+    pub(crate) fn contents(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// If every entry has a key of its own and a value: the oldest and the newest timestamp.
     #[inline]
     pub fn plain_times(&self) -> Option<(Timestamp, Timestamp)> {

@@ -42,15 +42,30 @@ impl BlockBuilder {
 
     /// Appends a version; the caller keeps the order.
     pub fn add(&mut self, key: &[u8], timestamp: Timestamp, value: Option<&[u8]>) {
+        let common = common_bytes(&self.last_key, key);
+        self.add_after((common, common == key.len() && common == self.last_key.len()), key, timestamp, value);
+        self.last_key.truncate(common);
+        self.last_key.extend_from_slice(&key[common..]);
+    }
+
+    /// The same for a caller that keeps the last key itself, and knows how many bytes this one shares with it and whether the two
+    /// are equal. Do not mix it with `add` in one block.
+    #[inline]
+    pub(super) fn add_after(
+        &mut self,
+        (common, is_equal): (usize, bool),
+        key: &[u8],
+        timestamp: Timestamp,
+        value: Option<&[u8]>,
+    ) {
         if self.entries == 0 {
             self.base = timestamp.0;
         }
-        let common = common_bytes(&self.last_key, key);
-        let repeated = self.entries > 0 && common == key.len() && common == self.last_key.len();
+        let repeated = self.entries > 0 && is_equal;
         self.plain &= !repeated && value.is_some();
         self.oldest = self.oldest.min(timestamp);
         self.newest = self.newest.max(timestamp);
-        let shared = if (self.entries as usize).is_multiple_of(self.restart_interval) {
+        let shared = if self.entries as usize == self.restarts.len() * self.restart_interval {
             self.restarts.push(self.bytes.len() as u32);
             0
         } else {
@@ -64,8 +79,6 @@ impl BlockBuilder {
         self.bytes.reserve(key.len() + value.map_or(0, <[u8]>::len) + self.restarts.len() * 4 + TAIL_BYTES);
         self.bytes.extend_from_slice(&key[shared..]);
         self.bytes.extend_from_slice(value.unwrap_or_default());
-        self.last_key.truncate(shared);
-        self.last_key.extend_from_slice(&key[shared..]);
         self.last_timestamp = timestamp;
         self.entries += 1;
     }

@@ -2,8 +2,9 @@
 //!
 //! It does no I/O and decides nothing about which versions are worth keeping.
 
-use super::block::ENTRY_OVERHEAD_BYTES_MAX;
+use super::block::{BlockCursor, ENTRY_OVERHEAD_BYTES_MAX, Malformed};
 use super::block_builder::BlockBuilder;
+use super::cluster::Cluster;
 use super::filter;
 use super::format::{self, ALIGNMENT, FOOTER_BYTES, Footer, Handle};
 use super::properties::{Properties, STORAGES_MAX};
@@ -19,6 +20,8 @@ use zerocopy::little_endian::{U32, U64};
 const INDEX_BYTES: usize = 8 << 10;
 /// Keys in an index block are short and looked up all the time, so more of them are stored in full.
 const INDEX_RESTART_INTERVAL: usize = 2;
+/// A data block ends early, or is copied, only if it has this part of the full size. That bounds the growth of the index.
+const BLOCK_SHARE_MIN: usize = 3;
 
 /// What the builder needs to know of `Options`.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +62,11 @@ pub struct TableBuilder {
     /// Bytes taken so far.
     taken_bytes: u64,
     data: BlockBuilder,
+    /// The size at which `data` ends.
+    data_bytes_max: usize,
+    /// A block that was copied, and whose index entry waits for the next key. `data` is empty then.
+    copied: Option<Handle>,
+    cluster: Cluster,
     index: BlockBuilder,
     top: BlockBuilder,
     hashes: Vec<u64>,
@@ -77,6 +85,9 @@ impl TableBuilder {
             output: Vec::new(),
             taken_bytes: 0,
             data: BlockBuilder::new(shape.restart_interval),
+            data_bytes_max: shape.block_bytes,
+            copied: None,
+            cluster: Cluster::default(),
             index: BlockBuilder::new(INDEX_RESTART_INTERVAL),
             top: BlockBuilder::new(1),
             hashes: Vec::new(),
@@ -88,15 +99,61 @@ impl TableBuilder {
 
     /// Adds a version; they come in order.
     pub fn add(&mut self, key: &[u8], timestamp: Timestamp, value: Option<&[u8]>) {
-        let same_key = self.properties.entries > 0 && self.last_key == key;
+        let common = common_bytes(&self.last_key, key);
         let entry_bytes = key.len() + value.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD_BYTES_MAX;
-        if !self.data.is_empty() && self.data.len() + entry_bytes > self.shape.block_bytes {
+        if self.copied.is_some()
+            || self.data.len() + entry_bytes > self.data_bytes_max
+            || self.cluster.is_far_from(common) && self.is_large_enough(self.data.len())
+        {
             self.cut_block(Some(key));
         }
+        let same_key = self.note(common, key, timestamp, value);
+        self.data.add_after((common, same_key), key, timestamp, value);
+    }
+
+    fn is_large_enough(&self, block_bytes: usize) -> bool {
+        block_bytes * BLOCK_SHARE_MIN >= self.shape.block_bytes
+    }
+
+    /// Adds the whole block on whose first entry a cursor stands, and leaves the cursor on the last. `stored` is the block as its
+    /// file has it, already verified. If that would leave a small block, it returns false, and the caller adds the entries singly.
+    pub(crate) fn copy_block(&mut self, entries: &mut BlockCursor, stored: Option<&[u8]>) -> Result<bool, Malformed> {
+        let Some(raw) = entries.block().map(|block| block.contents()) else { return Ok(false) };
+        if !self.is_large_enough(raw.len()) {
+            return Ok(false);
+        }
+        if !self.data.is_empty() && !self.is_large_enough(self.data.len()) {
+            // A full block would leave a small rest again, and so would every block after it.
+            let both = self.data.len() + raw.len();
+            if both + ENTRY_OVERHEAD_BYTES_MAX > self.shape.block_bytes {
+                self.data_bytes_max = self.shape.block_bytes.min(both / 2);
+            }
+            return Ok(false);
+        }
+        self.cut_block(Some(entries.key()));
+        let offset = self.position();
+        self.copied = Some(match stored.filter(|_| self.shape.compress) {
+            Some(stored) => format::store_again(&mut self.output, stored, self.salt, offset),
+            None => format::store(&mut self.output, raw, self.shape.compress, self.salt, offset),
+        });
+        loop {
+            let key = entries.key();
+            self.note(common_bytes(&self.last_key, key), key, entries.timestamp(), entries.value());
+            if entries.is_at_end() || !entries.advance()? {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Enters a version in the filter and the properties. Its key shares `common` bytes with the last; returns whether it is the same.
+    #[inline(always)]
+    fn note(&mut self, common: usize, key: &[u8], timestamp: Timestamp, value: Option<&[u8]>) -> bool {
+        let has_last = self.properties.entries > 0;
+        let same_key = has_last && common == key.len() && common == self.last_key.len();
         if !same_key || self.hashes.is_empty() {
             self.hashes.push(filter::hash(key));
         }
-        self.data.add(key, timestamp, value);
+        self.cluster.add(key, has_last.then_some(common));
         let properties = &mut self.properties;
         properties.entries += 1;
         properties.tombstones += u64::from(value.is_none());
@@ -111,8 +168,11 @@ impl TableBuilder {
             }
             self.last_key.clear();
             self.last_key.extend_from_slice(key);
-            self.note_storage(key);
+            if common < key::PREFIX_BYTES {
+                self.note_storage(key);
+            }
         }
+        same_key
     }
 
     fn note_storage(&mut self, key: &[u8]) {
@@ -177,16 +237,25 @@ impl TableBuilder {
         format::store(output, raw, compress, salt, offset)
     }
 
-    /// Ends the data block; `next` is the key that will begin the one after.
+    /// Ends the data block, if one was begun; `next` is the key that will begin the one after.
     fn cut_block(&mut self, next: Option<&[u8]>) {
         let (output, taken, salt, compress) = (&mut self.output, self.taken_bytes, self.salt, self.shape.compress);
-        let handle = self.data.finish(|raw| Self::store(output, taken, raw, compress, salt));
+        let handle = match self.copied.take() {
+            Some(handle) => handle,
+            None if self.data.is_empty() => return,
+            None => self.data.finish(|raw| Self::store(output, taken, raw, compress, salt)),
+        };
+        self.data_bytes_max = self.shape.block_bytes;
         let mut value = Vec::with_capacity(12);
         varint::write(&mut value, handle.offset);
         varint::write(&mut value, u64::from(handle.len));
+        let after = next.map(|next| common_bytes(&self.last_key, next));
+        let prefix_bytes = std::mem::take(&mut self.cluster).prefix_bytes(&self.last_key, after);
+        value.extend(prefix_bytes);
         // A key that goes on in the next block needs its timestamp in the index; otherwise a short key between the two will do.
         match next {
             Some(next) if next == self.last_key => self.index.add(&self.last_key, self.last_timestamp, Some(&value)),
+            _ if prefix_bytes.is_some() => self.index.add(&self.last_key, Timestamp::MIN, Some(&value)),
             _ => self.index.add(&separator(&self.last_key, next), Timestamp::MIN, Some(&value)),
         }
         if self.index.len() >= INDEX_BYTES {
@@ -212,9 +281,7 @@ impl TableBuilder {
 
     /// Ends the file. The rest of it is then in `output`.
     pub fn finish(&mut self) -> Built {
-        if !self.data.is_empty() {
-            self.cut_block(None);
-        }
+        self.cut_block(None);
         if !self.index.is_empty() {
             self.cut_part();
         }

@@ -10,6 +10,7 @@
 //!
 //! - A *part* is a run of data blocks with the index block and the filter that lead into them, so that both stay small
 //!   enough to be cached singly. The top index leads to the parts.
+//! - The value of an index entry is its data block's offset and length as varints, and optionally one byte (see `cluster`).
 //! - A block's checksum (xxh3) is seeded with the table's salt and the block's offset: a block of another table, or one
 //!   from another place, does not pass.
 //! - The reader takes a block of any length that the trailer can express, so it cannot refuse what was written. A block holds
@@ -150,6 +151,17 @@ pub fn store(out: &mut Vec<u8>, raw: &[u8], compress: bool, salt: u64, offset: u
     }
     let trailer = Trailer { kind, zeros: [0; 3], raw_bytes: U32::new(raw.len() as u32), checksum: U64::new(0) };
     out.extend_from_slice(&trailer.as_bytes()[..8]);
+    append_checksum(out, start, salt, offset)
+}
+
+/// Like [`store`] for a stored block that has passed [`restore`] in another place.
+pub(super) fn store_again(out: &mut Vec<u8>, stored: &[u8], salt: u64, offset: u64) -> Handle {
+    let start = out.len();
+    out.extend_from_slice(&stored[..stored.len() - 8]);
+    append_checksum(out, start, salt, offset)
+}
+
+fn append_checksum(out: &mut Vec<u8>, start: usize, salt: u64, offset: u64) -> Handle {
     let checksum = xxh3::xxh3_64_with_seed(&out[start..], seed(salt, offset));
     out.extend_from_slice(&checksum.to_le_bytes());
     Handle { offset, len: (out.len() - start) as u32 }

@@ -5,6 +5,7 @@
 pub mod block;
 pub mod block_builder;
 pub mod builder;
+pub(super) mod cluster;
 pub(super) mod directory;
 pub mod filter;
 pub mod format;

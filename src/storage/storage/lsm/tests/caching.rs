@@ -3,9 +3,13 @@
 use super::{Random, open, row_key, simulated, write_rows};
 use crate::{
     base::time::Timestamp,
-    storage::lsm::{Cached, Compression, Lsm, Options, Resolution, View, table::filter},
+    storage::lsm::{
+        Cached, Compression, Lsm, Options, Resolution, View,
+        run::{Reading, RunCursor, Walk},
+        table::filter,
+    },
 };
-use std::time::Duration;
+use std::{ops::Bound, time::Duration};
 
 const VALUE: Option<&[u8]> = Some(&[7; 1000]);
 
@@ -129,5 +133,31 @@ fn appended_rows_are_not_rewritten_for_the_counter_before_them() {
         }
         let written = lsm.statistics().compaction_bytes_written;
         assert!(written < 2_000_000, "compaction wrote {written} bytes for 4 MB of rows");
+    });
+}
+
+#[test]
+fn a_seek_into_another_sstable_takes_no_block_that_was_read_ahead() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options { compression: Compression::None, ..options("/lsm") }).await;
+        // Both have their blocks at the same offsets.
+        for storage in [100, 101] {
+            write_rows(&lsm, storage, 0..50, VALUE, 2);
+            lsm.flush().await.unwrap();
+        }
+        let mut tables = Vec::from_iter(lsm.engine().current().version.tables().cloned());
+        tables.sort_by_key(|table| table.meta.number);
+        for (forward, storage, row) in [(true, 101, 25), (false, 100, 24)] {
+            let reading = Reading { read_ahead_bytes: 1 << 20, keep: false, eager: true };
+            let mut run = RunCursor::new(tables.clone(), forward, Bound::Unbounded, reading);
+            let bound = row_key(storage, 25);
+            for target in [None, Some((&bound[..], Timestamp::MAX))] {
+                run.seek(target);
+                while run.resume().unwrap() == Walk::Load {
+                    run.load().await.unwrap();
+                }
+            }
+            assert_eq!(run.key(), &row_key(storage, row)[..]);
+        }
     });
 }
