@@ -114,7 +114,11 @@ const BATCH_ROWS: u64 = 5;
 
 /// Inserts a batch in one statement, which commits in one round.
 fn at_once(batch: u64) -> String {
-    let rows: Vec<String> = (0..BATCH_ROWS).map(|row| format!("({}, {batch})", batch * BATCH_ROWS + row)).collect();
+    insert_of(batch, BATCH_ROWS)
+}
+
+fn insert_of(batch: u64, size: u64) -> String {
+    let rows: Vec<String> = (0..size).map(|row| format!("({}, {batch})", batch * size + row)).collect();
     format!("INSERT INTO parts VALUES {}", rows.join(", "))
 }
 
@@ -306,12 +310,18 @@ fn writes_that_come_after_the_question_for_their_outcome_do_not_prepare() {
     assert!(late_writes_prepare(|options| options.transactions.broken = Some(Broken::LatePrepare)), "the control");
 }
 
-async fn insert_batches(mut client: Client, told: Rc<RefCell<Vec<Told>>>, is_over: Rc<Cell<bool>>, is_explicit: bool) {
+async fn insert_batches(
+    mut client: Client,
+    told: Rc<RefCell<Vec<Told>>>,
+    is_over: Rc<Cell<bool>>,
+    is_explicit: bool,
+    size: u64,
+) {
     while !is_over.get() {
         client.env.sleep(Duration::from_millis(client.random.below(100))).await;
         let batch = told.borrow().len();
         told.borrow_mut().push(Told::Unknown);
-        let insert = at_once(batch as u64);
+        let insert = insert_of(batch as u64, size);
         let answer = if is_explicit {
             // Leaders that are lost during the pause make a part of the participants refuse.
             let begun = client.run(&format!("BEGIN; {insert}")).await;
@@ -334,14 +344,14 @@ async fn insert_batches(mut client: Client, told: Rc<RefCell<Vec<Told>>>, is_ove
 }
 
 /// Inserts batches under faults. Each must be there wholly or not at all, as its client was told.
-fn violations(plan: Plan, is_explicit: bool) -> Vec<String> {
+fn violations(plan: Plan, is_explicit: bool, size: u64) -> Vec<String> {
     let found = Rc::new(RefCell::new(Vec::new()));
     let result = found.clone();
     with_table_of(Plan { sync_latency: Duration::from_millis(10), ..plan }, async move |scenario| {
         let (told, is_over) = (Rc::new(RefCell::new(Vec::new())), Rc::new(Cell::new(false)));
         let setup = [CREATE.into(), "INSERT INTO parts VALUES (-1, -1)".into()];
         assert!(scenario.within(START_MAX, &setup, "a new cluster").await);
-        let insert = |number| insert_batches(scenario.client(number), told.clone(), is_over.clone(), is_explicit);
+        let insert = |number| insert_batches(scenario.client(number), told.clone(), is_over.clone(), is_explicit, size);
         let clients: Vec<_> = (0..4).map(|number| scenario.env.spawn(TaskClass::Query, insert(number))).collect();
         scenario.env.sleep(Duration::from_secs(1)).await;
         strike(&scenario, "parts", &is_over).await;
@@ -352,7 +362,7 @@ fn violations(plan: Plan, is_explicit: bool) -> Vec<String> {
         let counts = ask_until_answered(&scenario, &scenario.machines.all[0], query).await;
         println!("seed {}: {} of {} batches", scenario.plan.seed, counts.len() - 1, told.borrow().len());
         assert!(told.borrow().contains(&Told::Done) || scenario.plan.outage_after.is_some());
-        found.replace([Told::compare(&told.borrow(), &counts, BATCH_ROWS as i64), scenario.trace.take().1].concat());
+        found.replace([Told::compare(&told.borrow(), &counts, size as i64), scenario.trace.take().1].concat());
     });
     result.take()
 }
@@ -364,7 +374,7 @@ fn with_more_tablets(plan: Plan) -> Plan {
 
 fn assert_whole(is_explicit: bool) {
     for seed in seeds(0..2) {
-        let found = violations(with_more_tablets(with_faults(seed)), is_explicit);
+        let found = violations(with_more_tablets(with_faults(seed)), is_explicit, BATCH_ROWS);
         assert!(found.is_empty(), "seed {seed}: {found:#?}");
     }
 }
@@ -372,13 +382,24 @@ fn assert_whole(is_explicit: bool) {
 fn assert_caught(is_explicit: bool, control: Adjust) {
     let kinds = &[Fault::PowerLost, Fault::PowerLostEverywhere];
     let broken = |seed| with_more_tablets(Plan { faults: 3, kinds, adjust: control, ..plan(seed) });
-    let is_caught = |seed| violations(broken(seed), is_explicit).iter().any(|found| found.starts_with("batch"));
+    let is_caught =
+        |seed| violations(broken(seed), is_explicit, BATCH_ROWS).iter().any(|found| found.starts_with("batch"));
     assert!((0..20).any(is_caught), "the control was not caught");
 }
 
 #[test]
 fn commits_in_one_round_are_whole_under_faults() {
     assert_whole(false);
+}
+
+/// A tablet that gets more than eight of the rows prepares them without locks.
+#[test]
+fn batches_without_locks_are_whole_under_faults() {
+    let kinds = &[Fault::PowerLost, Fault::PowerLostEverywhere, Fault::CutOff];
+    for seed in seeds(1..2) {
+        let found = violations(Plan { faults: 3, kinds, ..with_faults(seed) }, false, 36);
+        assert!(found.is_empty(), "seed {seed}: {found:#?}");
+    }
 }
 
 #[test]
