@@ -313,7 +313,7 @@ impl AsyncKvClient {
                     _ => Err(other_result()),
                 };
             }
-            spent = ticket.age.elapsed();
+            spent = ticket.spent();
         }
         // Boxed, so that a batched get does not pay for moving the larger future.
         Ok(Box::pin(self.read(key, Call::Get, false, spent)).await?.map(|record| record.value))
@@ -362,7 +362,7 @@ impl AsyncKvClient {
                     return self.receipt_of(&ticket, timestamp, sent).map(Receipt::decode);
                 }
                 Some(_) => return Err(other_result().with_effect(Effect::Unknown)),
-                None => spent = ticket.age.elapsed(),
+                None => spent = ticket.spent(),
             }
         }
         Box::pin(self.write_alone(key, value, context, spent)).await

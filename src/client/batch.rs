@@ -57,6 +57,8 @@ struct Results {
 
 struct Shared {
     results: OnceLock<Result<Results>>,
+    /// Started before the results are set.
+    answered: OnceLock<Stopwatch>,
     /// By place.
     wakers: Mutex<Vec<Option<Waker>>>,
     /// Dropped with the last ticket.
@@ -67,13 +69,14 @@ struct Shared {
 pub(super) struct Ticket {
     shared: Arc<Shared>,
     place: usize,
-    pub age: Stopwatch,
+    age: Stopwatch,
 }
 
 impl Batch {
     pub fn new(kind: Kind, age: Stopwatch) -> Batch {
         let shared = Arc::new(Shared {
             results: OnceLock::new(),
+            answered: OnceLock::new(),
             collected: OnceLock::new(),
             wakers: Mutex::new(Vec::with_capacity(USUAL_ITEMS)),
         });
@@ -107,6 +110,7 @@ impl Batch {
             items: results,
             operations: operations.into_iter().map(Replicated::new).collect(),
         });
+        self.shared.answered.get_or_init(Stopwatch::start);
         self.shared.results.get_or_init(|| results);
     }
 }
@@ -130,9 +134,14 @@ impl Ticket {
                 Some(ItemEffect::Unknown(why)) => Err(completion_unknown(why)),
                 effect => Ok(effect),
             },
-            Err(error) if error.effect() == Effect::Unknown || self.age.elapsed() >= timeout => Err(error.clone()),
+            Err(error) if error.effect() == Effect::Unknown || self.spent() >= timeout => Err(error.clone()),
             Err(_) => Ok(None),
         }
+    }
+
+    /// What the batch has used of the operation's timeout. A caller that polls late loses none of it.
+    pub fn spent(&self) -> Duration {
+        self.shared.answered.get().map_or_else(|| self.age.elapsed(), |answered| self.age.until(answered))
     }
 
     /// The multi-leader operation that has committed this write.
@@ -153,5 +162,21 @@ impl Ticket {
         }
         // The batch sets the results before it takes the wakers: either this check sees them, or the batch sees the waker.
         self.shared.results.get().map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_timeout_stands_still_between_the_answer_and_the_next_poll() {
+        let mut batch = Batch::new(Kind::Get, Stopwatch::start());
+        let item = Item { kind: Kind::Get, key: [b"a", b""], value: None, clock: 0 };
+        let ticket = batch.push(&item, Stopwatch::start()).unwrap();
+        batch.answer(Ok(BatchResults::default()));
+        let spent = ticket.spent();
+        while ticket.age.elapsed() <= spent {}
+        assert_eq!(ticket.spent(), spent);
     }
 }

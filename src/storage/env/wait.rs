@@ -94,6 +94,11 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 pub struct Stopwatch(Instant);
 
 impl Stopwatch {
+    /// The time from its start to that of a later one.
+    pub fn until(&self, later: &Stopwatch) -> Duration {
+        later.0.saturating_duration_since(self.0)
+    }
+
     /// Reads the clock.
     pub fn start() -> Stopwatch {
         Stopwatch(Instant::now())
