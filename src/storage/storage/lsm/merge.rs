@@ -174,15 +174,6 @@ impl Source {
         }
     }
 
-    /// Whether the current entry is no tombstone.
-    #[inline]
-    pub fn is_live(&self) -> bool {
-        match self {
-            Source::Memory(source) => source.cursor.entry().is_some_and(|entry| entry.value.is_some()),
-            Source::Run(run) => run.span().live,
-        }
-    }
-
     /// Whether the current entry surely lies within the walk's limit.
     #[inline]
     pub fn is_surely_within(&self) -> bool {

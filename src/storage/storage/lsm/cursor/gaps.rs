@@ -17,12 +17,11 @@ const BYTES_MAX: usize = 256 << 10;
 const CHAIN_MAX: usize = 12;
 /// After so many splits without a scan, a write keeps only one side of a gap, so that refilling a table stays cheap.
 const SPLITS_MAX: u32 = 256;
-/// After so many searches by writes without a scan that meets them, the gaps of an index are forgotten.
-const WRITES_MAX: u32 = 1 << 16;
-/// Before that, their upkeep is compared with their worth after every so many searches.
-const WRITES_BETWEEN_CHECKS: u32 = 1 << 12;
-/// The most steps that the next scan repeats for each of those searches.
-const STEPS_PER_WRITE: u64 = 16;
+/// After so many writes without a scan that meets them, the gaps of an index are forgotten in the written partitions.
+const WRITES_MAX: u64 = 1 << 16;
+/// So many are enough, if the next scan then repeats at most `STEPS_PER_WRITE` steps for each.
+const WRITES_MIN: u64 = 1 << 12;
+const STEPS_PER_WRITE: u64 = 32;
 /// The assumed entries of the narrow side of a split.
 const NARROW_ENTRIES: u64 = 4;
 /// A tree counts as idle after so many scans over gaps without a write.
@@ -88,56 +87,21 @@ pub fn set_bound(bound: &mut Vec<u8>, key: &[u8], is_after: bool) {
     bound.extend(is_after.then_some(0_u8));
 }
 
-/// Keys of an index that lie in no gap, by the eight bytes after the index's name. Both bounds are excluded.
-#[derive(Clone, Copy, Default)]
-struct Stretch {
-    index: u64,
-    after: u64,
-    before: u64,
-}
-
-impl Stretch {
-    #[inline]
-    fn has(self, key: &[u8]) -> bool {
-        let head = head_of(key, 8);
-        self.index == head_of(key, 0) && self.after < head && head < self.before
-    }
-}
-
 /// The gaps of one index.
 #[derive(Default)]
 struct IndexGaps {
     gaps: Vec<Gap>,
     /// Both count from the last scan that met a gap.
-    writes: u32,
+    writes: u64,
     splits: u32,
 }
 
 impl IndexGaps {
-    /// The position of the gap that has the key, or else of the next gap.
-    fn find(&self, key: &[u8]) -> Result<usize, usize> {
+    fn find(&self, key: &[u8]) -> Option<usize> {
         // A queue is mostly written behind all its gaps.
-        self.gaps.last().filter(|last| key < last.end.as_slice()).ok_or(self.gaps.len())?;
+        self.gaps.last().filter(|last| key < last.end.as_slice())?;
         let at = self.gaps.partition_point(|gap| gap.end.as_slice() <= key);
-        if self.gaps[at].start.as_slice() <= key { Ok(at) } else { Err(at) }
-    }
-
-    /// The keys between the gap at a position and the one before it.
-    fn stretch_before(&self, index: u64, at: usize) -> Stretch {
-        let head = |bound: &[u8]| match head_of(bound, 0).cmp(&index) {
-            Ordering::Less => 0,
-            Ordering::Equal => head_of(bound, 8),
-            Ordering::Greater => u64::MAX,
-        };
-        let after = self.gaps[..at].last().map_or(0, |gap| head(&gap.end));
-        Stretch { index, after, before: self.gaps.get(at).map_or(u64::MAX, |gap| head(&gap.start)) }
-    }
-
-    /// Whether the index is written so much more than scanned that its gaps should be forgotten.
-    fn costs_too_much(&self) -> bool {
-        let entries = || self.gaps.iter().map(|gap| gap.entries).fold(0, u64::saturating_add);
-        self.writes.is_multiple_of(WRITES_BETWEEN_CHECKS)
-            && (self.writes >= WRITES_MAX || entries() <= STEPS_PER_WRITE * u64::from(self.writes))
+        (self.gaps[at].start.as_slice() <= key).then_some(at)
     }
 
     /// Takes a key out of the gap that has it.
@@ -211,8 +175,6 @@ pub struct Gaps {
     indexes: RefCell<BTreeMap<u64, IndexGaps>>,
     /// Has the bit of each index with gaps, so that most others need no lookup.
     filter: Cell<u64>,
-    /// Around the last write that met no gap. Batches are sorted, so the next write often needs no search.
-    stretch: Cell<Stretch>,
     /// At least their memory: it is only counted exactly when it passes the bound.
     bytes: Cell<usize>,
     /// Numbers the tree's states.
@@ -220,6 +182,8 @@ pub struct Gaps {
     /// The first state since which all new versions are in the active memtable.
     traced_state: Cell<u64>,
     idle_scans: Cell<u32>,
+    /// The writes that have passed the filter.
+    writes: Cell<u64>,
 }
 
 #[inline]
@@ -268,26 +232,37 @@ impl Gaps {
 
     #[inline(never)]
     fn cut(&self, key: &[u8]) {
-        if self.stretch.get().has(key) {
-            return self.idle_scans.set(0);
+        self.writes.update(|writes| writes + 1);
+        if self.writes.get().is_multiple_of(WRITES_MIN / 2) {
+            self.forget_unscanned();
         }
-        let (mut indexes, name) = (self.indexes.borrow_mut(), head_of(key, 0));
-        let Some(index) = indexes.get_mut(&name) else { return };
+        let mut indexes = self.indexes.borrow_mut();
+        let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return };
         self.idle_scans.set(0);
         index.writes += 1;
-        if index.costs_too_much() {
-            index.gaps.clear();
+        if let Some(at) = index.find(key) {
+            let most = index.gaps[at].bytes() + 2 * key.len();
+            index.cut(at, key);
             drop(indexes);
-            return self.retain(|_| true);
+            self.grow(most);
         }
-        match index.find(key) {
-            Ok(at) => {
-                let most = index.gaps[at].bytes() + 2 * key.len();
-                index.cut(at, key);
-                drop(indexes);
-                self.grow(most);
-            }
-            Err(next) => self.stretch.set(index.stretch_before(name, next)),
+    }
+
+    /// Forgets the gaps that cost the writes more than they would save the next scan.
+    fn forget_unscanned(&self) {
+        // The last two bytes of a name are the partition.
+        let mut sums = BTreeMap::<u64, (u64, u64)>::new();
+        for (name, index) in self.indexes.borrow().iter().filter(|(_, index)| index.writes > 0) {
+            let (writes, entries) = sums.entry(name >> 16).or_default();
+            *writes += index.writes;
+            *entries = index.gaps.iter().map(|gap| gap.entries).fold(*entries, u64::saturating_add);
+        }
+        sums.retain(|_, &mut (writes, entries)| {
+            writes >= WRITES_MAX || writes >= WRITES_MIN && entries <= writes * STEPS_PER_WRITE
+        });
+        if !sums.is_empty() {
+            self.indexes.borrow_mut().retain(|name, index| index.writes == 0 || !sums.contains_key(&(name >> 16)));
+            self.retain(|_| true);
         }
     }
 
@@ -295,7 +270,6 @@ impl Gaps {
         // It may also divide another in two.
         let (index, most) = (head_of(&gap.start, 0), 2 * gap.bytes());
         self.indexes.borrow_mut().entry(index).or_default().add(gap);
-        self.stretch.take();
         self.filter.update(|filter| filter | bit_of(index));
         self.grow(most);
     }
@@ -305,7 +279,7 @@ impl Gaps {
     pub fn follow(&self, key: &[u8], reader: Moment, forward: bool, pass: impl FnOnce(&[u8], &[u8], u64)) -> bool {
         let mut indexes = self.indexes.borrow_mut();
         let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return false };
-        let Some(first) = index.find(key).ok().filter(|at| index.gaps[*at].serves(reader)) else { return false };
+        let Some(first) = index.find(key).filter(|at| index.gaps[*at].serves(reader)) else { return false };
         (index.writes, index.splits) = (0, 0);
         let (gaps, mut last, mut entries) = (&mut index.gaps, first, 0_u64);
         loop {
@@ -377,26 +351,22 @@ mod tests {
         }
         gaps.retain(|_| true);
         assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.bytes.get()));
-        (0..=WRITES_MAX).for_each(|_| gaps.note_write(&key(5)));
+        (0..=WRITES_MAX).for_each(|_| gaps.note_write(&key(7)));
         assert!(!gaps.may_have(&key(1)));
     }
 
     #[test]
-    fn a_write_cuts_its_key_out_wherever_the_last_write_went() {
+    fn writes_over_many_partitions_drop_only_small_gaps_that_no_scan_meets() {
         let now = Moment { snapshot: Timestamp(1), state: 0 };
-        // Three keys share each head.
-        let key = |number: u64| [[1; 8], (number / 3).to_be_bytes(), (number % 3).to_be_bytes()].concat();
-        for (last, next, adds_gap) in (0..3200).map(|case| (case % 40, case / 40 % 40, case < 1600)) {
+        let key = |partition: u64, number: u64| [(partition % 128).to_be_bytes(), number.to_be_bytes()].concat();
+        for (entries, is_polled, stay) in [(10, false, false), (10, true, true), (100_000, false, true)] {
             let gaps = Gaps::default();
-            gaps.add(Gap::new(&key(7), &key(11), now, 10));
-            gaps.add(Gap::new(&key(25), &key(32), now, 10));
-            gaps.note_write(&key(last));
-            if adds_gap {
-                gaps.add(Gap::new(&key(15), &key(20), now, 10));
+            (0..128).for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries)));
+            for write in 0..2 * WRITES_MIN {
+                gaps.note_write(&key(write, 7));
+                assert!(!is_polled || gaps.follow(&key(write, 1), now, true, |_, _, _| ()));
             }
-            gaps.note_write(&key(next));
-            let is_dead = |number| gaps.follow(&key(number), now, true, |_, _, _| ());
-            assert!(!is_dead(next) && (25..32).any(is_dead), "{next} after {last}");
+            assert_eq!(gaps.may_have(&key(0, 1)), stay, "{entries} entries");
         }
     }
 }
