@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -406,6 +406,16 @@ def fill_long_values(node: Node) -> list[str]:
     return ["SELECT sum(views) FROM doc", "SELECT md5(string_agg(md5(doc::text), '' ORDER BY id)) FROM doc"]
 
 
+def fill_key_clusters(node: Node) -> list[str]:
+    """SSTables whose blocks end with clusters of keys. The second round's orders fall between those of the first."""
+    node.sql("CREATE TABLE line (sale text, n int, item text, PRIMARY KEY (sale, n)) PARTITION BY RANGE (sale, n)")
+    for first in (1, 21):
+        node.sql(f"""INSERT INTO line SELECT md5(sale::text), n, repeat('item', 10)
+            FROM generate_series({first}, {first + 19}) sale, generate_series(1, 100) n; VACUUM line;""")
+    return ["SELECT md5(string_agg(line::text, '' ORDER BY sale, n)) FROM line",
+            *(f"SELECT item FROM line WHERE sale = md5('{sale}') AND n = {n}" for sale in (1, 30, 41) for n in (1, 100, 101))]
+
+
 def fill_locks(node: Node) -> list[str]:
     """What the feature object_locks stores. The open change has the first slot of ids, so the others draw from the second."""
     node.leave_open(f"CREATE TABLE unfinished ({COLUMNS}); {rows('unfinished', 1, 400)}")
@@ -523,7 +533,7 @@ def make(binary, kind):
                        "defaults": fill_defaults, "scalable": fill_scalable, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent, "index-keyspaces": fill_index_keyspaces,
-                       "text-search": fill_text_search, "long-values": fill_long_values,
+                       "text-search": fill_text_search, "long-values": fill_long_values, "key-clusters": fill_key_clusters,
                        "zones": fill_zones, "rebuilt": lambda _: rebuild(binary, folder, nodes),
                        "shrunk": lambda _: shrink(binary, folder, nodes)}.get(kind)
             texts = special(nodes[0]) if special else fill(nodes[0], format)
@@ -545,7 +555,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "replication", "rebuilt"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "key-clusters", "replication", "rebuilt"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
