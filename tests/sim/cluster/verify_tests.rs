@@ -388,7 +388,8 @@ fn assert_copies_sound(adjust: Adjust, expected: bool) {
         let damaged = with_damaged_row(scenario, "altered", 3, 0).await;
         set_up(damaged, "ALTER TABLE altered SET (replication = 'raft')").await;
         assert_eq!(is_sound_after_jobs(scenario, "altered").await, expected);
-        for number in 0..6 {
+        // A new replica copies the damaged one only by chance, so the control needs many tries.
+        for number in 0..18 {
             let (table, replica) = (format!("t{number}"), number % 3);
             with_damaged_row(scenario, &table, 3, replica).await;
             transfer(scenario, &table, replica).await;
