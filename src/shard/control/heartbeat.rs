@@ -124,8 +124,10 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
             build.time_zones = Some(tzdb::version().into());
         }
         let heartbeat = Heartbeat { node: own, host, port, folder: identity, catalog, topology, build, hostname };
-        if let Err(error) = async { store.install(send(router, heartbeat).await?).await }.await {
-            tracing::debug!(%error, "the cluster does not say which nodes there are");
+        let sent_at = router.env().now();
+        match async { store.install(send(router, heartbeat).await?).await }.await {
+            Ok(()) => router.tablets().clock().shared().newest_catalog().topology_lease.extend(sent_at + SILENT),
+            Err(error) => tracing::debug!(%error, "the cluster does not say which nodes there are"),
         }
         let zone = network.options.zone;
         if zones::zone_of(&router.topology(), own) != zone && router.is_enabled(Feature::PlacementRules) {

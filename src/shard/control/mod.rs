@@ -191,7 +191,13 @@ impl Control {
                     catalogs.load_or_create().await?
                 }
             };
-            catalogs.install_on_node(&catalog).await
+            catalogs.install_on_node(&catalog).await?;
+            let (now, newest) = (router.env().now(), router.tablets().clock().shared().newest_catalog());
+            if self.is_provisional() && newest.version() == catalog.version() {
+                // The node's own copy was stored after a topology that fits it.
+                newest.topology_lease.extend(now);
+            }
+            Ok(())
         })
     }
 

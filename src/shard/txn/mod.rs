@@ -103,6 +103,7 @@ mod state;
 mod step_down;
 #[cfg(test)]
 mod takeover_tests;
+mod topology_lease;
 mod two_phase;
 mod undo;
 mod unlocked;
@@ -433,6 +434,9 @@ impl Transactions {
             // count them in the same cache line.
             let before = std::mem::replace(&mut *current, Arc::new(Catalog::clone(&catalog)));
             self.0.moves.note(&before, &catalog);
+            if self.0.moves.last() > before.version() || topology_lease::replaces_storage(&before, &catalog) {
+                self.0.sequencer.newest_catalog().topology_lease.note_catalog(self.0.env.now());
+            }
             self.0.readable.note(&before, &catalog);
             // A storage keeps its engine, and its number is never used again: only the new ones need a look.
             let memory = self.0.lsm.memory();

@@ -2,6 +2,7 @@
 //!
 //! Deltas are applied here, once for the node, so that the catalogs of all cores share their descriptors.
 
+use super::topology_lease::TopologyLease;
 use crate::{
     base::{
         ids::{DatabaseId, StorageId},
@@ -28,6 +29,7 @@ pub struct NewestCatalog {
     /// See [`NewestCatalog::note_missed`].
     missed: AtomicU64,
     state: Mutex<State>,
+    pub(crate) topology_lease: TopologyLease,
 }
 
 #[derive(Debug, Default)]

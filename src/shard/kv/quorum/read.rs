@@ -30,6 +30,10 @@ const HEDGE_AFTER: Duration = Duration::from_millis(100);
 /// How long a read waits for its repairs. They go on afterwards.
 const REPAIR_WAIT: Duration = Duration::from_secs(1);
 
+/// How long a session's read waits for the heartbeat that confirms the topology, and how often it looks.
+const HEARTBEAT_WAIT: Duration = Duration::from_secs(3);
+const HEARTBEAT_POLL: Duration = Duration::from_millis(20);
+
 /// One replica's records of some keys; empty where it has none.
 struct Answer {
     replica: Seat,
@@ -42,7 +46,7 @@ impl Quorums<'_> {
     /// The merged record of one user key. It may be a tombstone.
     pub async fn read_one(self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         // At R = 1 a replica of this core is the whole quorum.
-        if self.read_quorum(usize::MAX) == 1 && self.salted_keys().is_none() {
+        if self.read_quorum(usize::MAX) == 1 && self.salted_keys().is_none() && !self.lacks_topology() {
             let (tablet, multi) = (self.tablet_of(&*self.keyspace()?, key)?, self.router().tablets().multi());
             if let Some(record) = multi.read_local(tablet, self.table, key, self.session).await {
                 if let Some(record) = &record {
@@ -135,9 +139,12 @@ impl Quorums<'_> {
     /// The nearest replica, and what it needs before a scan. Substitutes count towards R, but their hints are not scanned.
     async fn scan_freshness(self, tablet: TabletId) -> Result<(Seat, Freshness)> {
         if self.lacks_session_catalog() {
+            let version = self.router().catalog_version();
             boxed(self.fetch_session_catalog()).await?;
-            // The caller has chosen its tablets by the older catalog.
-            return Err(stale_snapshot().with_stale_catalog());
+            if self.router().catalog_version() > version {
+                // The caller has chosen its tablets by the older catalog.
+                return Err(stale_snapshot().with_stale_catalog());
+            }
         }
         if let Some(salted) = self.salted_keys() {
             boxed(self.merge_back(&salted, tablet)).await.map_err(not_done)?;
@@ -155,19 +162,30 @@ impl Quorums<'_> {
     /// reads, but one that was replaced while its node was cut off has taken no part in it.
     fn lacks_session_catalog(self) -> bool {
         let version = self.session.borrow().catalog();
-        version > 0 && version > self.router().catalog().version()
+        version > 0 && version > self.router().catalog().version() || self.lacks_topology()
+    }
+
+    /// Whether this node may know of such a move, but not that its replica of the target was replaced before.
+    fn lacks_topology(self) -> bool {
+        !self.router().topology_fits_catalog() && !self.session.borrow().is_empty()
     }
 
     async fn fetch_session_catalog(self) -> Result<()> {
         self.kv.control().try_refresh_catalog().await;
+        let env = self.router().env();
+        let until = env.now() + HEARTBEAT_WAIT;
+        while self.lacks_topology() && env.now() < until {
+            env.sleep(HEARTBEAT_POLL).await;
+        }
         if self.lacks_session_catalog() {
             let error = Error::new(
                 SqlState::CANNOT_CONNECT_NOW,
                 "this node does not know where rows of this session have moved",
             );
-            return Err(
-                error.with_hint("Connect to another node, or forget what the session has seen: RESET distdb.session.")
-            );
+            return Err(error.with_hint(match self.lacks_topology() {
+                true => "Connect to another node, or try again when this one reaches the system tablet.",
+                false => "Connect to another node, or forget what the session has seen: RESET distdb.session.",
+            }));
         }
         Ok(())
     }
