@@ -3,10 +3,12 @@
 //! That is what lets a reader hold a value of a memtable while writers add to it, without a copy. Nothing is ever freed
 //! singly.
 //!
-//! Invariants: a chunk's memory neither moves nor is freed before the arena; bytes below `used` are never written again.
+//! Invariants: a chunk's memory neither moves nor is freed before the arena; bytes below `used` are initialised and never written again,
+//! and the others are never read. A new chunk is not zeroed, because one write would wait for all its pages.
 
 use super::memory::Recycler;
 use std::cell::{Cell, UnsafeCell};
+use std::mem::MaybeUninit;
 use std::num::NonZeroU32;
 use std::rc::Rc;
 
@@ -14,7 +16,7 @@ use std::rc::Rc;
 const CHUNK_BYTES_MIN: usize = 16 << 10;
 pub(super) const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-pub(super) type ChunkMemory = Box<[UnsafeCell<u8>]>;
+pub(super) type ChunkMemory = Box<[MaybeUninit<UnsafeCell<u8>>]>;
 
 /// Where bytes lie: the chunk's number, counted from 1, and the offset in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +99,7 @@ impl Arena {
             let grown = CHUNK_BYTES_MIN << chunks.len().min(6);
             let bytes = grown.min(CHUNK_BYTES_MAX).max(len);
             let recycled = self.recycler.as_ref().and_then(|recycler| recycler.chunk(bytes));
-            chunks.push(Chunk { memory: recycled.unwrap_or_else(|| zeroed(bytes)), used: 0 });
+            chunks.push(Chunk { memory: recycled.unwrap_or_else(|| Box::new_uninit_slice(bytes)), used: 0 });
             self.reserved_bytes.set(self.reserved_bytes.get() + bytes);
         }
         let number = NonZeroU32::MIN.saturating_add(chunks.len() as u32 - 1);
@@ -105,9 +107,10 @@ impl Arena {
         let place = Place { chunk: number, offset: chunk.used as u32 };
         for part in parts {
             let target = &chunk.memory[chunk.used..chunk.used + part.len()];
+            let start = UnsafeCell::raw_get(target.as_ptr().cast::<UnsafeCell<u8>>());
             // SAFETY: `target` lies at or above `used`, where no slice was ever handed out, so nobody else can see these
             // bytes; its length is the part's. `UnsafeCell<u8>` has the layout of `u8` and allows the write.
-            unsafe { std::ptr::copy_nonoverlapping(part.as_ptr(), UnsafeCell::raw_get(target.as_ptr()), part.len()) };
+            unsafe { std::ptr::copy_nonoverlapping(part.as_ptr(), start, part.len()) };
             chunk.used += part.len();
         }
         place
@@ -170,15 +173,10 @@ impl Arena {
     }
 }
 
-/// Zeroed memory that the system hands out page by page as it is touched.
-fn zeroed(bytes: usize) -> Box<[UnsafeCell<u8>]> {
-    cells(vec![0u8; bytes].into_boxed_slice())
-}
-
-fn cells(bytes: Box<[u8]>) -> Box<[UnsafeCell<u8>]> {
+fn cells(bytes: Box<[u8]>) -> ChunkMemory {
     let memory = Box::into_raw(bytes);
-    // SAFETY: `UnsafeCell<u8>` has the size, alignment and validity of `u8`, and the box is owned alone.
-    unsafe { Box::from_raw(memory as *mut [UnsafeCell<u8>]) }
+    // SAFETY: both wrappers have the size and alignment of `u8` and accept any byte, and the box is owned alone.
+    unsafe { Box::from_raw(memory as *mut [MaybeUninit<UnsafeCell<u8>>]) }
 }
 
 #[cfg(test)]

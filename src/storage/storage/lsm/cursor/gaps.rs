@@ -5,7 +5,7 @@
 //! Invariants: in a gap, no key is live at `since` or has a later or undecided version, so every write cuts its key out. The gaps of
 //! an index are ordered and disjoint. An index is named by the first eight bytes of its keys.
 
-use crate::base::time::Timestamp;
+use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::{common_bytes, head_of};
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
@@ -60,8 +60,9 @@ impl Gap {
         self.since.snapshot <= reader.snapshot && self.since.state <= reader.state
     }
 
-    fn worth(&self) -> u64 {
-        self.entries.checked_shr(self.age).unwrap_or(0)
+    /// The order of eviction.
+    fn rank(&self) -> (u64, &[u8]) {
+        (self.entries.checked_shr(self.age).unwrap_or(0), &self.start)
     }
 
     /// Its bounds in the order in which a scan meets them.
@@ -99,8 +100,8 @@ struct IndexGaps {
 impl IndexGaps {
     fn find(&self, key: &[u8]) -> Option<usize> {
         // A queue is mostly written behind all its gaps.
-        self.gaps.last().filter(|last| key < last.end.as_slice())?;
-        let at = self.gaps.partition_point(|gap| gap.end.as_slice() <= key);
+        let (_, earlier) = self.gaps.split_last().filter(|(last, _)| key < last.end.as_slice())?;
+        let at = earlier.partition_point(|gap| gap.end.as_slice() <= key);
         (self.gaps[at].start.as_slice() <= key).then_some(at)
     }
 
@@ -172,7 +173,7 @@ fn cheapest_join(chain: &[Gap]) -> usize {
 /// The known dead key ranges of one tree, by index.
 #[derive(Default)]
 pub struct Gaps {
-    indexes: RefCell<BTreeMap<u64, IndexGaps>>,
+    indexes: RefCell<HashMap<u64, IndexGaps>>,
     /// Has the bit of each index with gaps, so that most others need no lookup.
     filter: Cell<u64>,
     /// At least their memory: it is only counted exactly when it passes the bound.
@@ -312,13 +313,16 @@ impl Gaps {
 
     /// Forgets the quarter that is worth least.
     fn evict(&self) {
-        let mut worths =
-            Vec::from_iter(self.indexes.borrow().values().flat_map(|it| &it.gaps).map(Gap::worth).zip(0_usize..));
-        let quarter = worths.len() / 4;
-        let (least, mut number) = (*worths.select_nth_unstable(quarter).1, 0);
+        let least = {
+            let indexes = self.indexes.borrow();
+            let mut all = Vec::from_iter(indexes.values().flat_map(|it| &it.gaps));
+            let quarter = all.len() / 4;
+            all.select_nth_unstable_by(quarter, |left, right| left.rank().cmp(&right.rank()));
+            all[quarter].clone()
+        };
         self.retain(|gap| {
-            let stays = (gap.worth(), number) > least;
-            (gap.age, number) = (gap.age.saturating_add(1), number + 1);
+            let stays = gap.rank() > least.rank();
+            gap.age = gap.age.saturating_add(1);
             stays
         });
     }
