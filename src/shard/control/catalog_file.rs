@@ -107,7 +107,7 @@ pub(super) async fn run(router: Router, network: Network) {
     loop {
         env.sleep(POLL).await;
         let catalog = router.catalog();
-        if catalog.version() <= version || !router.topology_fits_catalog() {
+        if catalog.version() <= version || !super::topology_fits_catalog(&router) {
             continue;
         }
         // Older builds read only the first record.

@@ -113,6 +113,11 @@ impl Heartbeats {
     }
 }
 
+/// False from the arrival of a catalog at a node that was cut off until its next heartbeat is answered.
+pub(crate) fn topology_fits_catalog(router: &Router) -> bool {
+    router.tablets().clock().shared().newest_catalog().topology_lease.covers_catalog() || !router.has_other_nodes()
+}
+
 /// Sends heartbeats as long as this node is a member, and installs the topology of each reply.
 pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
     let router = &store.router;

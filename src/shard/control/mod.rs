@@ -59,6 +59,7 @@ pub mod topology_file;
 
 pub use bootstrap::unless_shut_down;
 pub use epochs::OVERDUE;
+pub(crate) use heartbeat::topology_fits_catalog;
 pub use ping::Pulse;
 pub use promotion::SystemRows;
 

@@ -477,11 +477,6 @@ impl Router {
         self.0.topology.changed.wait().await;
     }
 
-    /// False from the arrival of a catalog at a node that was cut off until its next heartbeat is answered.
-    pub(crate) fn topology_fits_catalog(&self) -> bool {
-        self.tablets().clock().shared().newest_catalog().topology_lease.covers_catalog() || !self.has_other_nodes()
-    }
-
     /// Routes by this topology from now on.
     pub fn install_topology(&self, topology: Arc<Topology>) {
         match self.network() {

@@ -22,7 +22,7 @@ const LOOSE: &str = "WITH (replication = 'multi', write_quorum = 'one', read_quo
 const LISTED: &str =
     "SELECT string_agg(key || '=' || coalesce(data->>'v', ''), ' ' ORDER BY key) FROM system.divergent_ops";
 
-async fn run_all(machine: &Machine, statements: &[&str]) {
+pub(super) async fn run_all(machine: &Machine, statements: &[&str]) {
     let mut session = session(machine);
     for statement in statements {
         ask(&mut session, statement).await.unwrap_or_else(|error| panic!("{statement}: {error:?}"));
@@ -48,14 +48,14 @@ impl Scenario {
         self.env.sleep(Duration::from_secs(seconds)).await;
     }
 
-    fn tablet_of_t(&self) -> TabletId {
+    pub(super) fn tablet_of_t(&self) -> TabletId {
         let catalog = shard(&self.machines.all[0]).catalog();
         let table = catalog.tables().find(|table| table.name == "t").unwrap();
         catalog.keyspace(table.keyspace).unwrap().partitions()[0].tablet
     }
 
     /// Cuts off the first replica of table `t`, which is its leader if it has one. Returns that machine and another.
-    async fn cut_off_replica(&self) -> [&Machine; 2] {
+    pub(super) async fn cut_off_replica(&self) -> [&Machine; 2] {
         self.pause(10).await;
         let (all, tablet) = (&self.machines.all, self.tablet_of_t());
         let away = all.iter().find(|machine| shard(machine).tablets().peek(tablet).is_some()).unwrap();
@@ -66,7 +66,7 @@ impl Scenario {
         [away, all.iter().find(|other| other.id != away.id).unwrap()]
     }
 
-    async fn await_eviction(&self, [away, other]: [&Machine; 2]) {
+    pub(super) async fn await_eviction(&self, [away, other]: [&Machine; 2]) {
         let (tablet, until) = (self.tablet_of_t(), self.env.now() + HEALED_MAX);
         while shard(other).control().topology().places(tablet).any(|place| place.seat.node == away.id) {
             assert!(self.env.now() < until, "the replica is not replaced");
@@ -75,7 +75,7 @@ impl Scenario {
     }
 
     /// Moves the keys from 5 on to another tablet, without the node that is away.
-    async fn split_t(&self, other: &Machine) {
+    pub(super) async fn split_t(&self, other: &Machine) {
         let (door, split) = (other.door(0).unwrap(), PartitionAction::Split { pid: 0, key: Some("5".into()) });
         door.coordinator.partitions().run(&TableName::table("t"), split, true).await.unwrap();
         let catalog = shard(other).catalog();
@@ -83,7 +83,7 @@ impl Scenario {
         assert_ne!(catalog.keyspace(table.keyspace).unwrap().partitions()[1].tablet, self.tablet_of_t());
     }
 
-    async fn heal_and_settle(&self) {
+    pub(super) async fn heal_and_settle(&self) {
         self.machines.simulation.mend_all();
         self.pause(40).await;
         assert_eq!(divergence(shard(&self.machines.all[0])).await, None);
@@ -182,7 +182,7 @@ fn trusting_a_late_write_is_caught() {
     miss_constraint(adjust, ["1=good 2=bad 3=winner", ""]);
 }
 
-const RANGES: &str = "CREATE TABLE t (k INT PRIMARY KEY, v TEXT) PARTITION BY RANGE (k) \
+pub(super) const RANGES: &str = "CREATE TABLE t (k INT PRIMARY KEY, v TEXT) PARTITION BY RANGE (k) \
     WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one')";
 
 #[test]
@@ -199,65 +199,6 @@ fn a_delete_that_was_purged_before_its_partition_moved_is_not_undone() {
         run_all(away, &["INSERT INTO t VALUES (9, 'away')"]).await;
         scenario.heal_and_settle().await;
         assert_eq!([rows(away).await, text(away, LISTED).await], ["8=away 9=away", "7=away"]);
-    });
-}
-
-#[test]
-fn a_node_that_has_missed_a_move_refuses_a_session_that_has_not() {
-    with_table_of(Plan { nodes: 4, ..plan(1) }, |scenario| async move {
-        run_all(&scenario.machines.all[0], &[RANGES]).await;
-        let [away, other] = scenario.cut_off_replica().await;
-        scenario.await_eviction([away, other]).await;
-        scenario.split_t(other).await;
-        let (mut writer, mut reader) = (session(other), session(away));
-        ask(&mut writer, "INSERT INTO t VALUES (7, 'moved')").await.unwrap();
-        let shown = ask(&mut writer, "SHOW distdb.session").await.unwrap();
-        let set = format!("SET distdb.session = '{}'", shown.split('"').nth(1).unwrap());
-        let queries = ["SELECT k FROM t WHERE k = 7", "SELECT k FROM t WHERE k > 6"];
-        for query in queries {
-            assert_eq!(ask(&mut session(away), query).await.unwrap(), "SELECT 0");
-            ask(&mut reader, &set).await.unwrap();
-            assert_eq!(ask(&mut reader, query).await.unwrap_err().state(), SqlState::CANNOT_CONNECT_NOW);
-        }
-        scenario.heal_and_settle().await;
-        for query in queries {
-            assert_eq!(ask(&mut reader, query).await.unwrap(), "Int4(7)\nSELECT 1");
-        }
-    });
-}
-
-#[test]
-fn a_node_that_learns_of_a_move_before_its_eviction_refuses_sessions() {
-    with_table_of(Plan { nodes: 4, ..plan(1) }, |scenario| async move {
-        run_all(&scenario.machines.all[0], &[RANGES]).await;
-        let [away, other] = scenario.cut_off_replica().await;
-        scenario.await_eviction([away, other]).await;
-        let (mut writer, mut reader) = (session(other), session(away));
-        ask(&mut writer, "INSERT INTO t VALUES (70, 'moved')").await.unwrap();
-        let shown = ask(&mut writer, "SHOW distdb.session").await.unwrap();
-        ask(&mut reader, &format!("SET distdb.session = '{}'", shown.split('"').nth(1).unwrap())).await.unwrap();
-        // The row must reach a tablet that the token does not name, and of which the node has a replaced replica.
-        for pid in 0..10 {
-            let (door, split) = (other.door(0).unwrap(), PartitionAction::Split { pid, key: Some(pid.to_string()) });
-            door.coordinator.partitions().run(&TableName::table("t"), split, true).await.unwrap();
-            let catalog = shard(other).catalog();
-            let table = catalog.tables().find(|table| table.name == "t").unwrap();
-            let tablet = catalog.keyspace(table.keyspace).unwrap().partitions()[pid + 1].tablet;
-            let topology = shard(away).control().topology();
-            if tablet != scenario.tablet_of_t() && topology.places(tablet).any(|place| place.seat.node == away.id) {
-                break;
-            }
-        }
-        shard(away).tablets().own().install_catalog(shard(other).catalog());
-        let queries = ["SELECT k FROM t WHERE k = 70", "SELECT k FROM t WHERE k > 60"];
-        for query in queries {
-            assert_eq!(ask(&mut session(away), query).await.unwrap(), "SELECT 0");
-            assert_eq!(ask(&mut reader, query).await.unwrap_err().state(), SqlState::CANNOT_CONNECT_NOW);
-        }
-        scenario.heal_and_settle().await;
-        for query in queries {
-            assert_eq!(ask(&mut reader, query).await.unwrap(), "Int4(70)\nSELECT 1");
-        }
     });
 }
 

@@ -96,6 +96,8 @@ mod members;
 #[cfg(test)]
 mod membership_tests;
 #[cfg(test)]
+mod missed_move_tests;
+#[cfg(test)]
 mod mixed_tests;
 #[cfg(test)]
 mod moved_scan_tests;

@@ -13,6 +13,7 @@ use crate::{
         time::Timestamp,
     },
     cluster::proto::Proto,
+    control::topology_fits_catalog,
     error::{Effect, Error, Result},
     replication::multi::proto::{Entry, Freshness, MergeRequest, OperationId, Position, ReadRequest, ScanRequest},
     rpc::calls::{self, Version},
@@ -167,7 +168,7 @@ impl Quorums<'_> {
 
     /// Whether this node may know of such a move, but not that its replica of the target was replaced before.
     fn lacks_topology(self) -> bool {
-        !self.router().topology_fits_catalog() && !self.session.borrow().is_empty()
+        !topology_fits_catalog(self.router()) && !self.session.borrow().is_empty()
     }
 
     async fn fetch_session_catalog(self) -> Result<()> {
