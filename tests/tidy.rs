@@ -46,6 +46,7 @@ pub const CRATES: &[(&str, &[&str])] = &[
     ("catalog", &["catalog", "cluster", "replication"]),
     ("storage", &["env", "observe", "storage", "transport"]),
     ("exec", &[]),
+    ("optimizer", &[]),
     ("sql", &[]),
     ("shard", &["txn", "tablet", "rpc", "control", "kv", "fragment", "shard"]),
     ("coordinator", &[]),

@@ -109,6 +109,10 @@ features! {
     LongValues = 34, "long_values";
     /// One call changes the first free row of a queue, and commits.
     RowClaims = 35, "row_claims";
+    /// Publications, replication slots, the role attribute `REPLICATION`, and the calls that read committed changes.
+    ChangeStreams = 36, "change_streams";
+    /// Tables have a time to live for their rows.
+    RowExpiry = 37, "row_expiry";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

@@ -1,4 +1,4 @@
-//! The SQL parser, binder, optimizer and system catalogs.
+//! The SQL parser, binder and system catalogs.
 //!
 //! This crate is a part of `distdb` and has no stable interface. Programs depend on `distdb`.
 

@@ -13,7 +13,6 @@ pub(crate) mod deparse;
 pub mod edit;
 pub mod explain;
 pub mod keys;
-pub mod optimize;
 pub mod own_rows;
 pub mod parse;
 pub mod plan;
@@ -33,6 +32,7 @@ pub use distdb_exec::sql::{
     bounds, execute, expr, inverted, keywords, modify, mutation, names, point, record, routing, settings, spans,
     statistics,
 };
+pub use distdb_optimizer::optimize;
 pub use prepare::{prepare, prepare_with_own_rows};
 
 #[cfg(test)]

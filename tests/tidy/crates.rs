@@ -15,6 +15,7 @@ pub fn module_path(file: &str) -> String {
     match (name, rest) {
         (_, "lib.rs") | ("base", "error.rs") => format!("src/{rest}"),
         ("exec", _) => format!("src/sql/{rest}"),
+        ("optimizer", _) => format!("src/sql/optimize/{rest}"),
         _ if modules.iter().any(|module| rest.starts_with(&format!("{module}/"))) => format!("src/{rest}"),
         _ => file.into(),
     }

@@ -26,11 +26,11 @@ mod eager_aggregation;
 mod equality;
 pub mod estimate;
 mod exists;
-pub(crate) mod expression_index;
+pub mod expression_index;
 mod field_index;
 mod fold;
 mod for_each;
-pub(crate) mod implication;
+pub mod implication;
 mod import;
 mod in_subquery;
 mod indexed_between;
@@ -42,7 +42,7 @@ mod key_value;
 mod limit_through_join;
 mod limit_through_union;
 mod limits;
-pub(crate) mod listed_keys;
+pub mod listed_keys;
 mod lookup_keys;
 mod lower;
 mod narrowed_bounds;
@@ -55,7 +55,7 @@ mod physical;
 mod prefixes;
 mod properties;
 mod push_down;
-pub(crate) mod row_bounds;
+pub mod row_bounds;
 mod scalar_subquery;
 mod scan_cost;
 mod selectivity;
@@ -153,7 +153,7 @@ pub fn fragment_of_rows(optimized: Optimized, statistics: &dyn Statistics) -> Op
 }
 
 /// Whether the rows of a scan for which a condition holds are best read through several indexes, which no one fragment does.
-pub(crate) fn unites_indexes(
+pub fn unites_indexes(
     scan: &Logical,
     condition: &[Expr],
     given: &parameters::Given,
@@ -169,7 +169,7 @@ pub(crate) fn unites_indexes(
 }
 
 /// Whether the conditions of a plan fix a unique key.
-pub(crate) fn finds_one_row(plan: &Logical, statistics: &dyn Statistics) -> bool {
+pub fn finds_one_row(plan: &Logical, statistics: &dyn Statistics) -> bool {
     let (mut plan, _) = import::import(plan.copy(), &mut Planner::new(statistics));
     text_casts::rule(&mut plan);
     properties::is_unique(&plan, &Default::default(), statistics)

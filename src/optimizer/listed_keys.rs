@@ -24,7 +24,7 @@ use crate::{
 use std::sync::Arc;
 
 /// A search for `columns` and the key of the rows whose `operands` equal one of `keys`.
-pub(crate) struct ListedKeys<'a> {
+pub struct ListedKeys<'a> {
     pub table: &'a Arc<Table>,
     pub columns: &'a [usize],
     pub operands: &'a [Expr],
