@@ -76,7 +76,8 @@ mod unused_joins;
 mod work;
 mod zoned_bounds;
 
-use super::{
+use crate::base::{fiber, types::DataType};
+use crate::sql::{
     expr::{Context, Expr},
     plan::{
         Gather, Node, Subplan,
@@ -86,7 +87,6 @@ use super::{
         statistics::Statistics,
     },
 };
-use crate::base::{fiber, types::DataType};
 use estimate::{Estimator, Rows};
 use tree::{Id, Operator, Plan};
 use work::Work;
