@@ -218,6 +218,23 @@ def accepted_recent_sql(node: Node) -> list[bool]:
     return [node.sql(statement) is not None for statement in statements]
 
 
+# What the features change_streams and row_expiry store. Each can be repeated after an unknown outcome.
+STREAM_STATEMENTS = [
+    "SELECT pg_create_logical_replication_slot('s' || md5(random()::text), 'pgoutput')",
+    "DROP PUBLICATION IF EXISTS feed; CREATE PUBLICATION feed FOR TABLE of_raft",
+    "DROP ROLE IF EXISTS feeder; CREATE ROLE feeder REPLICATION",
+    "CREATE TABLE IF NOT EXISTS expiring (at timestamptz) WITH (ttl = '1 day', ttl_column = 'at')",
+]
+
+
+def check_streams(cluster: Cluster) -> None:
+    first, second, _ = cluster.nodes
+    for statement in STREAM_STATEMENTS:
+        cluster.insist(first, statement)
+    cluster.insist(second, "SELECT pg_replication_slot_advance(slot_name, distdb_stream_position()) FROM pg_replication_slots")
+    cluster.wait_for_answer(second, "SELECT DISTINCT wal_status FROM pg_replication_slots", ["reserved"])
+
+
 def upgrade(cluster: Cluster, old: str, new: str, has_same_features: bool) -> None:
     first, second, third = cluster.nodes
     cluster.bootstrap(old)
@@ -232,6 +249,9 @@ def upgrade(cluster: Cluster, old: str, new: str, has_same_features: bool) -> No
         check(cluster.logs_long_values_again(), "rows were split beside an old node")
     if "recent_sql" not in before:
         check(not any(accepted_recent_sql(first)), "newer SQL was accepted beside an old node")
+    if "change_streams" not in before:
+        for statement in STREAM_STATEMENTS:
+            check(first.sql(statement) is None, f"{statement} was accepted beside an old node")
     subprocess.run([new, "node", "list", "--http-port", str(first.http_port)], check=True)
     cluster.restart(second, new)
     if has_same_features:
@@ -250,6 +270,7 @@ def check_new_features(cluster: Cluster, old: str, before: set[str]) -> None:
     print("enabled:", ", ".join(sorted(first.features() - before)))
     check(all(accepted_recent_sql(first)), "newer SQL was refused after the upgrade")
     wait_until("storing long values apart", lambda: not cluster.logs_long_values_again())
+    check_streams(cluster)
 
     third.stop()
     third.start(old)

@@ -9,6 +9,7 @@ use crate::{
         },
         sqlstate::SqlState,
     },
+    cluster::slots,
     config,
 };
 use clap::{Args, Subcommand, ValueEnum};
@@ -81,6 +82,10 @@ enum Name {
     AutoSplitBytes,
     /// Operations per second from which a core gives away parts of `auto` tables; 0 also stops index conversions [default: 10000]
     AutoSplitOps,
+    /// Seconds of lag after which a replication slot is invalidated [default: 86400]
+    SlotRetention,
+    /// Growth of a node's data after which a replication slot that has not read it is invalidated [default: 64GiB]
+    SlotBytes,
 }
 
 impl Name {
@@ -98,6 +103,8 @@ impl Name {
             Name::ScrubInterval => "scrub_interval",
             Name::AutoSplitBytes => "auto_split_bytes",
             Name::AutoSplitOps => "auto_split_ops",
+            Name::SlotRetention => "slot_retention",
+            Name::SlotBytes => "slot_bytes",
         }
     }
 
@@ -107,7 +114,7 @@ impl Name {
         match self {
             Name::MaxTransferRate => Ok(load(text)?.max_transfer_rate),
             Name::ReplaceAfter => Ok(load(text)?.replace_after.as_secs()),
-            Name::SplitBytes | Name::OpLogBytes => config::parse_bytes(&text).ok_or_else(|| {
+            Name::SplitBytes | Name::OpLogBytes | Name::SlotBytes => config::parse_bytes(&text).ok_or_else(|| {
                 let message = format!("{} cannot be \"{text}\"", self.key().replace('_', "-"));
                 let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
                 error.with_hint("Give a size of at least 1MiB, for example 256MiB.")
@@ -128,10 +135,12 @@ impl Name {
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("scrub-rate cannot be \"{text}\""))
                     .with_hint("Give bytes per second, for example 16MiB, or 0 to turn the scrub off.")
             }),
-            Name::AntiEntropyInterval | Name::ScrubInterval | Name::HistoryRetention => text.parse().map_err(|_| {
-                let message = format!("{} cannot be \"{text}\"", self.key().replace('_', "-"));
-                Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Give a number of seconds.")
-            }),
+            Name::AntiEntropyInterval | Name::ScrubInterval | Name::HistoryRetention | Name::SlotRetention => {
+                text.parse().map_err(|_| {
+                    let message = format!("{} cannot be \"{text}\"", self.key().replace('_', "-"));
+                    Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Give a number of seconds.")
+                })
+            }
             Name::HotSpotInterval => text.parse().map_err(|_| {
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("hot-spot-interval cannot be \"{text}\""))
                     .with_hint(
@@ -156,6 +165,8 @@ impl Name {
             }
             (Name::HotSpotInterval, None) | (Name::ScrubRate, Some(0)) => "off".into(),
             (Name::HistoryRetention, seconds) => format!("{} s", seconds.unwrap_or(0)),
+            (Name::SlotRetention, seconds) => format!("{} s", seconds.unwrap_or(slots::RETENTION_SECONDS)),
+            (Name::SlotBytes, bytes) => HumanBytes(bytes.unwrap_or(slots::RETENTION_BYTES)).to_string(),
             (Name::ScrubRate, bytes) => format!("{}/s", HumanBytes(bytes.unwrap_or(SCRUB_BYTES_PER_SECOND))),
             (Name::ScrubInterval, None) => "nine times the last pass, at least 20 s".into(),
             (_, None) => "not set: each node uses its startup option".into(),

@@ -21,7 +21,7 @@ use crate::{
     coordinator::Coordinator,
     env::{self, Env},
     error::{Error, Result},
-    kv::history,
+    kv::{history, slots},
 };
 use std::{
     io::{self, ErrorKind},
@@ -202,6 +202,7 @@ impl Resizer {
         let shard = self.coordinator.shard();
         if shard.router().cores().count() > usize::from(self.cores) {
             history::sampler::discard(shard.kv()).await?;
+            slots::invalidate_all(shard.kv()).await?;
         }
         self.finish().await
     }

@@ -52,6 +52,9 @@ pub struct Identity {
     /// So many directories of shards beyond `shards` are to be removed.
     #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub obsolete_shards: u16,
+    /// It was restored from a backup, whose replication slots are yet to be invalidated.
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
+    pub is_restored: bool,
 }
 
 impl Identity {
@@ -288,5 +291,5 @@ fn new_identity(env: &Env, node_id: &str, shards: u16, format: u32) -> Identity 
 
 /// Makes a folder a node's that has all of its data already, in this format.
 pub async fn adopt(env: &Env, folder: &Path, node_id: &str, shards: u16, format: u32) -> Result<()> {
-    new_identity(env, node_id, shards, format).write(env, folder).await
+    Identity { is_restored: true, ..new_identity(env, node_id, shards, format) }.write(env, folder).await
 }

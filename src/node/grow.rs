@@ -24,7 +24,7 @@ use crate::{
         time::Timestamp,
     },
     catalog::CLUSTER_SYSTEM_TABLET,
-    cluster::{Member, Settings, Topology},
+    cluster::{Member, Settings, Topology, slots::HoldChange},
     config::NodeConfig,
     control::topology_file,
     env::Env,
@@ -140,6 +140,8 @@ async fn convert_trees(
         }
         None => Settings { starts_compact: false, ..settings },
     };
+    // The new system tablet has no earlier versions of the catalog.
+    topology.settings.slots.apply(HoldChange::Restart);
     let catalog = grow_multi::place(&mut single, &mut topology)?;
     let restamper = grow_multi::Restamper::new(env, &shards, &catalog).await?;
     for shard in &shards {

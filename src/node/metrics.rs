@@ -171,6 +171,7 @@ pub async fn show_usage(registry: &Registry, shard: &Shard, statuses: &[Status])
     let help = "Available tablets with a replica that is unreachable or unfit";
     first.gauge("distdb_partitions_under_replicated", help, &[]).set(availability.under_replicated.len() as i64);
     super::zone_health::show(&first, shard, &availability);
+    super::slots::show(&first, shard).await;
 }
 
 fn show_node(first: &ShardRegistry, node: &NodeMetrics) {

@@ -103,6 +103,7 @@ mod security;
 mod serial_values;
 #[doc(hidden)]
 pub mod serve;
+mod slots;
 mod table_rows;
 mod tables;
 mod transaction;
@@ -231,7 +232,6 @@ impl Node {
             None => Sequencer::new(shards),
             Some(cluster) => Sequencer::following(shards, cluster.own().0 as u16),
         });
-        let mailboxes = shard::connect(shards);
         let (commands, receivers): (Vec<_>, Vec<_>) =
             (0..shards).map(|_| queue::bounded::<Command>(COMMANDS_MAX)).unzip();
         let (reports, reported) = mpsc::channel();
@@ -248,12 +248,13 @@ impl Node {
         let (access, divergent) = (NodeAccess::new(&config.data_dir), recorder::DivergentRows::default());
         let each = receivers.into_iter().zip(AtWork::of_cores(shards));
         let (cpus, is_crowded) = pinning::choose(&config, cores, cluster.as_deref())?;
-        for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(mailboxes).zip(each) {
+        for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(shard::connect(shards)).zip(each) {
             let start = serve::Start {
                 id: ShardId(number),
                 config: NodeConfig { cpus: cpus.clone(), ..config.clone() },
                 cores: cores as u16,
                 is_resizing: folder.target_cores.is_some(),
+                is_restored: folder.is_restored,
                 hot_spot_interval: host.hot_spot_interval().filter(|_| is_new && cluster.is_none()),
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),

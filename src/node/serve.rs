@@ -55,6 +55,8 @@ pub struct Start {
     pub cores: u16,
     /// Whether rows have yet to move to those cores.
     pub is_resizing: bool,
+    /// Whether this is the first start of a restored data directory.
+    pub is_restored: bool,
     /// What a new single node stores as this setting before it serves. A cluster has it in its first topology.
     pub hot_spot_interval: Option<u64>,
     pub sequencer: Arc<Sequencer>,
@@ -148,14 +150,12 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     stage.replace(Stage::Waiting(shard.clone()));
     let mut core = Core { env, config, shard, coordinator, security, stage, http, recorder: None };
     if id == ShardId(0)
-        && let Some(Err(error)) = orders.unless_stopped(core.lead_start(&commands, start.hot_spot_interval)).await
+        && let Some(Err(error)) =
+            orders.unless_stopped(core.lead_start(&commands, start.hot_spot_interval, start.is_restored)).await
     {
         return report_failure(&reports, error);
     }
-    match orders.next().await {
-        Some(Command::Serve) => {}
-        _ => return core.shard.close().await,
-    }
+    let Some(Command::Serve) = orders.next().await else { return core.shard.close().await };
     core.shard.tablets().own().lsm().memory().load_resident().await;
     core.start_jobs(start.divergent);
     if id == ShardId(0) {
@@ -371,9 +371,17 @@ struct Core {
 
 impl Core {
     /// The first core's part of the start: when every shard has recovered, the catalog goes to all, and then they serve.
-    async fn lead_start(&self, commands: &[Sender<Command>], hot_spot_interval: Option<u64>) -> Result<()> {
+    async fn lead_start(
+        &self,
+        commands: &[Sender<Command>],
+        hot_spot_interval: Option<u64>,
+        is_restored: bool,
+    ) -> Result<()> {
         self.shard.control().start_node().await?;
         Box::pin(super::migrate::run(&self.shard)).await?;
+        if is_restored {
+            Box::pin(super::slots::invalidate_restored(&self.shard, &self.config.data_dir)).await?;
+        }
         if hot_spot_interval.is_some() {
             let change = Change::Set { name: "hot_spot_interval".into(), value: hot_spot_interval };
             Box::pin(self.shard.control().change_topology(change)).await?;

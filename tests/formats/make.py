@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt] [streams]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -416,6 +416,35 @@ def fill_key_clusters(node: Node) -> list[str]:
             *(f"SELECT item FROM line WHERE sale = md5('{sale}') AND n = {n}" for sale in (1, 30, 41) for n in (1, 100, 101))]
 
 
+def fill_streams(node: Node) -> list[str]:
+    """What the features change_streams and row_expiry store: among it a slot with unread changes, and an invalid one."""
+    node.sql("""CREATE ROLE feeder LOGIN REPLICATION; CREATE TABLE item (id int PRIMARY KEY, name text NOT NULL, secret text);
+        CREATE UNIQUE INDEX by_name ON item (name); ALTER TABLE item REPLICA IDENTITY USING INDEX by_name;
+        CREATE TABLE note (body text); ALTER TABLE note REPLICA IDENTITY FULL; INSERT INTO note VALUES ('deleted');
+        CREATE TABLE visit (id int PRIMARY KEY, at timestamptz) WITH (ttl = '30 days', ttl_column = 'at', ttl_paused = true);
+        INSERT INTO visit VALUES (1, '2020-01-01'), (2, '2999-01-01');
+        CREATE PUBLICATION shop FOR TABLE item (id, name) WHERE (name <> 'filtered'), note;
+        CREATE PUBLICATION inserts FOR ALL TABLES WITH (publish = 'insert');
+        SELECT pg_create_logical_replication_slot('expired', 'pgoutput');""")
+    setting = f"http://127.0.0.1:{node.http}/cluster/set?name=slot_retention&value="
+    HTTP.open(f"{setting}1", b"").close()
+    while node.sql("SELECT wal_status FROM pg_replication_slots") != ["lost"]:
+        time.sleep(0.1)
+    HTTP.open(f"{setting}100000", b"").close()
+    node.sql("""SELECT pg_create_logical_replication_slot('feed', 'pgoutput'); DELETE FROM note;
+        INSERT INTO item VALUES (1, 'truncated', 'withheld'), (2, 'filtered', ''); VACUUM; TRUNCATE item;
+        INSERT INTO item VALUES (3, 'latest', '');""")
+    node.leave_open("DO $$ BEGIN PERFORM pg_create_logical_replication_slot('passing', 'pgoutput', true); END $$;")
+    return [
+        "SELECT slot_name, database, confirmed_flush_lsn, wal_status, invalidation_reason FROM pg_replication_slots WHERE NOT active ORDER BY 1",
+        "SELECT pubname, puballtables, pubinsert, pubdelete FROM pg_publication ORDER BY 1",
+        "SELECT tablename, attnames, rowfilter IS NULL FROM pg_publication_tables WHERE pubname = 'shop' ORDER BY 1",
+        "SELECT relname, relreplident, 'ttl=30 days' = ANY (reloptions) IS TRUE FROM pg_class WHERE relname IN ('item', 'note', 'visit') ORDER BY 1",
+        "SELECT rolreplication FROM pg_roles WHERE rolname = 'feeder'",
+        "SELECT id FROM visit ORDER BY 1",
+    ]
+
+
 def fill_locks(node: Node) -> list[str]:
     """What the feature object_locks stores. The open change has the first slot of ids, so the others draw from the second."""
     node.leave_open(f"CREATE TABLE unfinished ({COLUMNS}); {rows('unfinished', 1, 400)}")
@@ -529,7 +558,7 @@ def make(binary, kind):
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "gin": fill_gin, "empty-gin": fill_empty_gin, "old-keys": fill_old_keys, "old-patterns": fill_old_patterns,
-                       "corrected-keys": fill_corrected_keys,
+                       "corrected-keys": fill_corrected_keys, "streams": fill_streams,
                        "defaults": fill_defaults, "scalable": fill_scalable, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent, "index-keyspaces": fill_index_keyspaces,
@@ -555,7 +584,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "key-clusters", "replication", "rebuilt"]
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "key-clusters", "replication", "rebuilt", "streams"]
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:

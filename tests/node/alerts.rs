@@ -3,6 +3,7 @@
 use crate::{
     backup::{done, text},
     cluster::{Plan, start_all},
+    partitions::eventually,
 };
 use std::{
     io::{ErrorKind, Write},
@@ -49,6 +50,8 @@ fn every_alert_has_its_metrics_and_its_section() {
     let nodes = start_all(&plan);
     let port = nodes[0].http_port.to_string();
     done(&["backup", text(&plan.folder.path().join("backups")), "--http-port", &port]);
+    nodes[0].connect().batch_execute("SELECT pg_create_logical_replication_slot('s', 'pgoutput')").unwrap();
+    eventually("the metrics of the slot", || nodes[0].http("GET", "/metrics").1.contains("distdb_slot_invalid{"));
     let page = done(&["status", "--metrics", "--http-port", &port]);
     // It has series only while there is a problem; `inspect.rs` causes one and finds it.
     let with_trouble = format!("{page}distdb_trouble{{}} 1\n");

@@ -168,6 +168,34 @@ fn every_fixture_opens_whole() {
 }
 
 #[test]
+fn a_stored_slot_has_its_changes_and_stored_rows_expire() {
+    use crate::harness::{contains, message};
+    use std::io::{Read, Write};
+    let (folder, mut expected) = unpack("2-streams.tar.xz");
+    // The test of all fixtures may be using its port.
+    expected.nodes[0].flags.clear();
+    let node = start(folder.path(), &expected.nodes).remove(0);
+    rows(&node, "VACUUM");
+    assert_eq!(rows(&node, "SELECT slot_name FROM pg_replication_slots ORDER BY 1"), ["expired", "feed"]);
+    let startup = message(0, b"\0\x03\0\0user\0feeder\0database\0distdb\0replication\0database\0\0");
+    let command =
+        message(b'Q', b"START_REPLICATION SLOT feed LOGICAL 0/0 (proto_version '1', publication_names 'shop')\0");
+    let (mut socket, mut stream, mut buffer) = (node.socket(), Vec::new(), [0; 4096]);
+    socket.write_all(&[&startup[1..], &command].concat()).unwrap();
+    while !contains(&stream, "latest") {
+        let count = socket.read(&mut buffer).unwrap_or(0);
+        assert!(count > 0, "{}", String::from_utf8_lossy(&stream));
+        stream.extend(&buffer[..count]);
+    }
+    assert_eq!(
+        ["deleted", "truncated", "filtered", "withheld"].map(|it| contains(&stream, it)),
+        [true, true, false, false]
+    );
+    rows(&node, "ALTER TABLE visit RESET (ttl_paused)");
+    crate::partitions::eventually("the expiry", || rows(&node, "SELECT id FROM visit") == ["2"]);
+}
+
+#[test]
 fn the_definitions_of_a_release_keep_their_meaning_when_types_change() {
     let (folder, expected) = unpack("2-older-definitions.tar.xz");
     let nodes = start(folder.path(), &expected.nodes);

@@ -102,6 +102,7 @@ mod seeds;
 mod session_memory;
 mod shell;
 mod show;
+mod slots;
 mod spreading;
 mod sql;
 mod sqlx;

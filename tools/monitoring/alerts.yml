@@ -107,6 +107,25 @@ groups:
           summary: "The last backup is older than 26 hours"
           runbook: docs/runbook.md#distdbbackupoverdue
 
+      - alert: DistdbSlotLagging
+        expr: >-
+          max by (job, cluster, slot) (distdb_slot_lag_seconds / ignoring (slot) group_left distdb_slot_lag_limit_seconds) > 0.1
+          or max by (job, cluster, slot) (distdb_slot_retained_bytes / ignoring (slot) group_left distdb_slot_retained_limit_bytes) > 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The reader of slot {{ $labels.slot }} is far behind"
+          runbook: docs/runbook.md#distdbslotlagging
+
+      - alert: DistdbSlotInvalid
+        expr: max by (job, cluster, slot) (distdb_slot_invalid) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Slot {{ $labels.slot }} has lost its changes"
+          runbook: docs/runbook.md#distdbslotinvalid
+
       - alert: DistdbWritesThrottled
         expr: max by (job, instance) (rate(distdb_write_throttled_seconds_total[5m])) > 0.2
         for: 15m

@@ -15,6 +15,9 @@ tests:
       - { series: 'distdb_certificate_expiry_timestamp_seconds{instance="a"}', values: 9000000x20 90000x99 }
       - { series: 'distdb_certificate_reload_failed{instance="a"}', values: 0x20 1x99 }
       - { series: 'distdb_backup_last_success_timestamp_seconds{instance="a"}', values: -90000x120 }
+      - { series: 'distdb_slot_lag_limit_seconds{instance="a"}', values: 86400x120 }
+      - { series: 'distdb_slot_lag_seconds{instance="a",slot="s"}', values: 10x20 9000x99 }
+      - { series: 'distdb_slot_invalid{instance="a",slot="t"}', values: 0x20 1x99 }
       - { series: 'distdb_write_throttled_seconds_total{instance="a"}', values: 0+1x20 50+30x99 }
       - { series: 'distdb_statement_seconds_count{instance="a"}', values: 0+60000x120 }
       - { series: 'distdb_statement_errors_total{instance="a"}', values: 0+600x20 20000+6000x99 }
@@ -41,7 +44,7 @@ tests:
       - { expr: ALERTS, eval_time: 19m, exp_samples: [] }
       - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 100m
-        exp_samples: [{ labels: "{}", value: 29 }]
+        exp_samples: [{ labels: "{}", value: 31 }]
   # On a small disk, the reserve is reached before 90 % are used.
   - interval: 1m
     input_series:

@@ -84,6 +84,8 @@ pub enum Change {
     Resize { node: NodeId, cores: u16, draining: u16 },
     /// Changes of leader-follower tablets, each with the epoch that it was planned in. Outdated ones do nothing.
     Leadership(Vec<(TabletId, u64, super::failover::Action)>),
+    /// Needs the feature `change_streams`.
+    Slots(super::slots::HoldChange),
 }
 
 /// Who wants to become a member.
@@ -127,6 +129,7 @@ impl Topology {
             Change::SetZone { node, zone } => super::zones::set(&mut next, *node, *zone)?,
             Change::Enable(features) => next.enable(*features),
             Change::Set { name, value } => next.settings.set(name, *value)?,
+            Change::Slots(change) => next.settings.slots.apply(*change),
             Change::ClaimPool(pool) => next.claim_pool(*pool)?,
             Change::Spread(step) => step.apply(&mut next)?,
             Change::RemoveTablets { tablets, claims } => next.remove_tablets(tablets, *claims)?,

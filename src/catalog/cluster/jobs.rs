@@ -141,6 +141,7 @@ impl Topology {
             Change::ExpirePause => "balancing resumes".into(),
             Change::Unpin => "all replicas may be balanced".into(),
             Change::Resize { node, cores, .. } => format!("{} has {cores} cores", self.name_of(*node)),
+            Change::Slots(_) => "the versions kept for replication slots change".into(),
             Change::Invite { .. } => "a node may join".into(),
         }
     }

@@ -32,6 +32,7 @@ mod replace;
 mod resize;
 mod settings;
 mod single;
+pub mod slots;
 mod spread;
 #[cfg(test)]
 mod spread_tests;

@@ -187,7 +187,8 @@ impl Topology {
     pub fn loses_history_with(&self, id: TabletId, is_dead: impl Fn(NodeId) -> bool) -> bool {
         let is_gone = |node: NodeId| self.members.get(&node).is_none_or(|member| member.is_leaving) && is_dead(node);
         let is_stuck = |it: &Tablet| it.mode == Mode::Raft && !it.is_available(|place| !is_gone(place.seat.node));
-        self.settings.history().is_some() && self.tablets.get(&id).is_some_and(is_stuck)
+        self.settings.history().or(self.settings.slots.generation()).is_some()
+            && self.tablets.get(&id).is_some_and(is_stuck)
     }
 
     /// The tablets that no keyspace can need: those of unused pools, and those anchored on a node that is gone.

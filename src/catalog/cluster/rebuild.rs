@@ -128,6 +128,9 @@ pub(super) fn apply(topology: &mut Topology, rebuild: &Rebuild) -> Result<()> {
         return Err(refused(message, "Run the command again."));
     };
     tablet.incomplete_before = tablet.incomplete_before.max(*incomplete_before);
+    if incomplete_before.is_some() && tablet.mode == Mode::Raft {
+        topology.settings.slots.apply(super::slots::HoldChange::Restart);
+    }
     match (source, tablet.leadership.as_ref().map(|state| state.epoch)) {
         (Source::Survivor { first, .. }, Some(epoch)) => {
             tablet.change_leadership(epoch, &Action::Vacate(Vacancy::Requested(Some(first.id()))));

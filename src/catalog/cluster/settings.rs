@@ -58,6 +58,14 @@ pub struct Settings {
     /// Counts the times that history has begun anew. Earlier generations may have been collected.
     #[serde(skip_serializing_if = "crate::base::modes::is_default")]
     pub history_generation: u64,
+    /// Seconds that a replication slot may lag; `None` is a day.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slot_retention: Option<u64>,
+    /// Bytes by which a node's data may grow after a slot's position; `None` is 64 GiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slot_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "crate::base::modes::is_default")]
+    pub slots: super::slots::SlotHold,
     /// Seconds between two checks for hot and cold partitions; `None` turns them off.
     pub hot_spot_interval: Option<u64>,
     /// Until when balancing is paused after a cancelled job, in seconds since the Unix epoch.
@@ -96,6 +104,9 @@ impl Default for Settings {
             auto_split_ops: None,
             history_retention: None,
             history_generation: 0,
+            slot_retention: None,
+            slot_bytes: None,
+            slots: Default::default(),
             hot_spot_interval: None,
             balancing_paused_until: None,
             op_log_bytes: None,
@@ -141,6 +152,16 @@ impl Settings {
         self.history_generation += u64::from(self.history().is_some());
     }
 
+    /// How far a replication slot may lag.
+    pub fn slot_retention(&self) -> std::time::Duration {
+        std::time::Duration::from_secs(self.slot_retention.unwrap_or(super::slots::RETENTION_SECONDS))
+    }
+
+    /// By how much a node's data may grow after a slot's position.
+    pub fn slot_bytes(&self) -> u64 {
+        self.slot_bytes.unwrap_or(super::slots::RETENTION_BYTES)
+    }
+
     /// The quota of a core's op logs.
     pub fn op_log_bytes(&self) -> u64 {
         self.op_log_bytes.unwrap_or(OP_LOG_BYTES)
@@ -167,6 +188,8 @@ impl Settings {
         let had_history = self.history().is_some();
         let (setting, allowed) = match name {
             "history_retention" => (&mut self.history_retention, HISTORY_RETENTION_SECONDS),
+            "slot_retention" => (&mut self.slot_retention, 1..=*HISTORY_RETENTION_SECONDS.end()),
+            "slot_bytes" => (&mut self.slot_bytes, 1 << 20..=i64::MAX as u64),
             "max_transfer_rate" => (&mut self.max_transfer_rate, TRANSFER_BYTES_PER_SECOND_MIN..=u64::MAX),
             "replace_after" => (&mut self.replace_after, REPLACE_AFTER_SECONDS),
             "split_bytes" => (&mut self.split_bytes, SPLIT_BYTES_MIN..=u64::MAX),
@@ -183,7 +206,7 @@ impl Settings {
                 return Err(error.with_hint(
                     "These are max_transfer_rate, replace_after, split_bytes, hot_spot_interval, op_log_bytes, \
                      disk_reserve, anti_entropy_interval, history_retention, scrub_rate, scrub_interval, \
-                     auto_split_bytes and auto_split_ops.",
+                     slot_retention, slot_bytes, auto_split_bytes and auto_split_ops.",
                 ));
             }
         };

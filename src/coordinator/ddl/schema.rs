@@ -55,6 +55,7 @@ pub async fn drop_database(execution: &mut Execution<'_>, name: &str, if_exists:
     if database == execution.connection.database {
         return Err(Error::new(SqlState::OBJECT_IN_USE, "cannot drop the currently open database"));
     }
+    crate::kv::slots::check_inactive(execution.connection.core.shard.kv(), database).await?;
     execution.connection.catalog_mut()?.remove_database(database);
     Ok(())
 }
@@ -114,6 +115,7 @@ pub async fn run_script(execution: &mut Execution<'_>, script: &SchemaScript) ->
 /// Ends the sessions that are connected to a database, on every node, if the role may end them all.
 pub async fn end_sessions(execution: &Execution<'_>, database: DatabaseId) -> Result<()> {
     let (core, catalog) = (&execution.connection.core, execution.connection.catalog());
+    crate::kv::slots::check_inactive(core.shard.kv(), database).await?;
     let activity =
         ClusterActivity::collect(core, ActivityRequest { sessions: true, ..ActivityRequest::default() }).await?;
     let sessions: Vec<_> = activity.sessions().map(|(_, it)| it).filter(|it| it.database == database.0).collect();

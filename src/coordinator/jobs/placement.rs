@@ -229,6 +229,9 @@ async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>, unused: &mut
         // The commit fails a CREATE TABLE that claimed a pool before this topology, and the count one that claims it later.
         let tablets = change_catalog(core, |catalog| Ok(removable(catalog))).await?;
         *unused_since = None;
+        if unused.are_needed_by_slots(core.shard.kv(), &tablets) {
+            crate::kv::slots::invalidate_all(core.shard.kv()).await?;
+        }
         history::log_loss(core.shard.kv(), &topology, &tablets);
         control.change_topology(Change::RemoveTablets { tablets, claims: topology.claims() }).await?;
     }

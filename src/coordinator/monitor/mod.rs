@@ -100,6 +100,11 @@ impl Monitor {
         })
     }
 
+    /// The replication slots and their limits.
+    pub fn slots(&self) -> Boxed<'_, Result<Value>> {
+        boxed(super::execution::views::slot_views::report(&self.0))
+    }
+
     /// The counters and gauges of every core of every node. A core that does not answer soon is listed as unreachable.
     pub fn metrics(&self) -> Boxed<'_, Value> {
         boxed(async move {

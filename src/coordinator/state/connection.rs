@@ -93,6 +93,7 @@ pub struct Connection {
     pub sequences: super::drawn::SessionSequences,
     pub cursor_rows: super::transaction::cursor_rows::CursorRows,
     pub temporary: super::temporary::Temporary,
+    pub temporary_slots: kv::slots::TemporarySlots,
     /// The owner of the SECURITY DEFINER function that is running.
     pub definer: Option<RoleId>,
     /// A security-restricted operation is running (`ddl/restricted.rs`).
@@ -160,6 +161,7 @@ impl Connection {
             listening: Listening::new(&core.shard, database.id, process_id),
             sequences: Default::default(),
             temporary: Default::default(),
+            temporary_slots: Default::default(),
             cursor_rows: Default::default(),
             writes_only_temporary: false,
             definer: None,

@@ -24,6 +24,7 @@ pub enum HostCall {
     Transaction(super::functions::locks::TransactionCall),
     Outcome(super::functions::transactions::OutcomeCall),
     Backend(super::functions::backend::BackendCall),
+    Slot(Box<super::functions::slots::SlotCall>),
     Cursor(super::functions::current_of::CursorColumn),
     /// Runs an uncorrelated subquery, by its number in the statement of this context, which keeps the result.
     Subquery {

@@ -31,8 +31,8 @@ use std::{
     sync::LazyLock,
 };
 
-/// Its overload of the first release is only for the plans of older nodes. SQL means the entry of this name.
-pub(super) const REPLACED_OVERLOAD: &str = "pg_get_statisticsobjdef_columns";
+/// Their overloads of the first release are only for the plans of older nodes. SQL means the entries of these names.
+const REPLACED_OVERLOADS: [&str; 2] = ["pg_get_statisticsobjdef_columns", "pg_relation_is_publishable"];
 
 /// The entries of every module that has some.
 const MODULES: &[&[Entry]] = &[
@@ -77,6 +77,7 @@ const MODULES: &[&[Entry]] = &[
     functions::series::ENTRIES,
     functions::server::ENTRIES,
     functions::session::ENTRIES,
+    functions::slots::ENTRIES,
     functions::statistics::ENTRIES,
     functions::strings::ENTRIES,
     functions::subquery::ENTRIES,
@@ -485,7 +486,7 @@ pub fn by_wire_name(name: &str) -> Option<Function> {
 /// The signatures of one kind that the [`overloaded`] entries have, by number.
 pub fn numbered(kind: Kind) -> impl Iterator<Item = &'static Signature<Function>> {
     let of_kind = NUMBERED.iter().filter(move |(listing, _)| listing.kind == kind).map(|(_, signature)| signature);
-    of_kind.filter(|signature| signature.name != REPLACED_OVERLOAD)
+    of_kind.filter(|signature| !REPLACED_OVERLOADS.contains(&signature.name))
 }
 
 /// All entries with a single signature, by name.

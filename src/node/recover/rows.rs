@@ -14,6 +14,7 @@ use crate::{
         time::Timestamp,
     },
     catalog::{self, Catalog, SYSTEM_STORAGE, recovery::advanced_counter, sequence_blocks::Counter},
+    control::SystemRows,
     error::{Error, Result},
     node::{Progress, grow::flush_and_close, serial_values::SerialValues},
     replication::multi::proto::Entry,
@@ -222,11 +223,14 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// The catalog and the counters. The outcomes of transactions are left out, since they may no longer be true.
+    /// The catalog, the slots and the counters. The outcomes of transactions are left out, since they may no longer be true.
     async fn write_system_rows(&mut self, recovery: &Recovery<'_>, notes: &mut Notes) -> Result<()> {
         let new = self.catalog;
         for (key, value) in catalog::differences(None, new)? {
             self.write(&key, &value.unwrap_or_default()).await?;
+        }
+        for (key, row) in self.plan.system.0.iter().filter(|(key, _)| SystemRows::is_slot(key)) {
+            self.write(key, row).await?;
         }
         for sequence in new.sequences() {
             let key = Counter::key(sequence.counter());

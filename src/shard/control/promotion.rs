@@ -2,7 +2,7 @@
 
 use super::{oracle, topology};
 use crate::{
-    base::time::Timestamp,
+    base::{ids::PartitionId, key, time::Timestamp},
     catalog::{
         self, CLUSTER_SYSTEM_TABLET, SYSTEM_KEYSPACE, SYSTEM_PREFIX, sequence_blocks::Counter,
         temporary_rows::StorageBlock,
@@ -15,12 +15,18 @@ use std::collections::BTreeMap;
 /// The rows of a system tablet, by key.
 pub struct SystemRows(pub BTreeMap<Vec<u8>, Vec<u8>>);
 
-/// Whether a row goes to the cluster as it is. These record numbers that must not be given out again.
+/// Whether a row goes to the cluster as it is. These record numbers that must not be given out again, and slots,
+/// whose readers must learn that they are invalid.
 fn is_copied(key: &[u8]) -> bool {
-    Counter::id_of(key).is_some() || key.starts_with(&StorageBlock::count_key())
+    Counter::id_of(key).is_some() || key.starts_with(&StorageBlock::count_key()) || SystemRows::is_slot(key)
 }
 
 impl SystemRows {
+    /// Whether a row is that of a replication slot.
+    pub fn is_slot(key: &[u8]) -> bool {
+        key.starts_with(&key::prefix(catalog::SYSTEM_STORAGE, crate::cluster::slots::INDEX, PartitionId(0)))
+    }
+
     /// Whether a row of a single node's first tablet belongs to the system tablet, and not to the tablet itself.
     pub fn includes(key: &[u8]) -> bool {
         key.starts_with(&SYSTEM_PREFIX) || key == topology::row_key() || is_copied(key)

@@ -96,7 +96,9 @@ impl TopologyStore {
 
     /// Makes the node keep history or release it, as a topology says. Only the first core calls it.
     pub fn configure_history(&self, topology: &Topology) {
-        self.router.tablets().clock().shared().history().configure(topology.settings.history());
+        let sequencer = self.router.tablets().clock().shared();
+        sequencer.slot_floor().configure(topology.settings.slots.generation());
+        sequencer.history().configure(topology.settings.history());
     }
 
     /// Asks the system tablet's leader for a change.
@@ -105,7 +107,12 @@ impl TopologyStore {
         if !topology.is_replicated()
             && !matches!(
                 change,
-                Change::Set { .. } | Change::Resize { .. } | Change::Unpin | Change::Cancel(_) | Change::ExpirePause
+                Change::Set { .. }
+                    | Change::Resize { .. }
+                    | Change::Unpin
+                    | Change::Cancel(_)
+                    | Change::ExpirePause
+                    | Change::Slots(_)
             )
         {
             let message = "this node is not in a cluster";
@@ -124,6 +131,9 @@ impl TopologyStore {
         }
         if matches!(&change, Change::Set { name, .. } if name == "history_retention") {
             self.router.require_feature(crate::cluster::Feature::HistoryReads)?;
+        }
+        if matches!(&change, Change::Set { name, .. } if name.starts_with("slot_")) {
+            self.router.require_feature(Feature::ChangeStreams)?;
         }
         // The leader waits before it replaces a node, and may hand over meanwhile. Asking again does no harm.
         let mut tries_left = if matches!(change, Change::Replace { .. }) { REPLACE_TRIES_MAX } else { 1 };

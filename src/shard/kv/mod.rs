@@ -8,6 +8,7 @@
 pub mod closed;
 pub mod conflicts;
 mod deadlocks;
+pub mod exports;
 pub mod followers;
 pub mod history;
 mod in_doubt;
@@ -20,7 +21,9 @@ pub mod outcomes;
 pub mod quorum;
 pub mod reads;
 pub mod records;
+pub mod slots;
 mod transaction;
+pub mod versions;
 pub mod vouched;
 
 pub use crate::rpc::Registration;
@@ -75,6 +78,8 @@ struct Inner {
     hints: HintStore,
     leader_clocks: reads::LeaderClocks,
     closed: closed::ClosedReads,
+    exports: exports::Exports,
+    slots: slots::CoreSlots,
 }
 
 impl Kv {
@@ -94,6 +99,8 @@ impl Kv {
             records: RecordCache::default(),
             leader_clocks: reads::LeaderClocks::default(),
             closed: closed::ClosedReads::default(),
+            exports: exports::Exports::default(),
+            slots: slots::CoreSlots::default(),
         }))
     }
 

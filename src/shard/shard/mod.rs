@@ -219,6 +219,7 @@ impl Shard {
         loop {
             self.env().sleep(TICK).await;
             self.fragments().tick();
+            crate::kv::slots::keeper::start_if_needed(self.kv(), self.tasks());
             upkeep.tick(self.tablets()).await.iter().for_each(|transactions| self.kv().clean_up(transactions));
         }
     }

@@ -1,7 +1,7 @@
 //! The oldest timestamp that a node keeps readable for `AS OF SYSTEM TIME`. It holds the horizon back like an open snapshot.
 //!
 //! The floor is not stored. A node that starts, or learns that history is on, keeps everything until it has read the oldest sample
-//! of the time map (`kv/history`).
+//! of the time map (`kv/history`). A second floor does the same for replication slots (`kv/slots`).
 
 use crate::base::time::Timestamp;
 use std::sync::{

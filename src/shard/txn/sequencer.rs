@@ -56,6 +56,7 @@ pub struct Sequencer {
     /// See [`Sequencer::note_peers`].
     peers_version: AtomicU64,
     history: super::HistoryFloor,
+    slot_floor: super::HistoryFloor,
     waits: Waits,
     peer_clocks: super::PeerClocks,
     newest_catalog: super::NewestCatalog,
@@ -113,6 +114,7 @@ impl Sequencer {
             deposed: AtomicU64::new(0),
             peers_version: AtomicU64::new(0),
             history: Default::default(),
+            slot_floor: Default::default(),
             waits: Waits::default(),
             peer_clocks: super::PeerClocks::new(follows),
             newest_catalog: Default::default(),
@@ -212,6 +214,16 @@ impl Sequencer {
     /// How far back the node keeps history.
     pub fn history(&self) -> &super::HistoryFloor {
         &self.history
+    }
+
+    /// How far back it keeps versions for replication slots.
+    pub fn slot_floor(&self) -> &super::HistoryFloor {
+        &self.slot_floor
+    }
+
+    /// The lower of both floors. That of history is read first, because at a start it holds everything until both are configured.
+    pub fn kept_from(&self) -> Timestamp {
+        self.history.get().min(self.slot_floor.get())
     }
 
     /// The wall clocks of the other nodes.
@@ -327,7 +339,7 @@ impl Sequencer {
 
     /// Must be read before the parked snapshots: a core parks a snapshot before it raises its slot.
     fn oldest_unparked(&self) -> Timestamp {
-        let last = self.last().min(self.history.get()).0;
+        let last = self.last().min(self.kept_from()).0;
         fence(Ordering::SeqCst);
         let oldest = self.oldest.iter().map(|slot| slot.0.load(Ordering::Acquire)).min().unwrap_or(NO_SNAPSHOT);
         // Read last: a job closes its snapshot after its checkpoint has taken over. A hybrid clock does not count in its times.
@@ -387,13 +399,21 @@ impl Snapshots {
         }
     }
 
-    /// Opens a snapshot of the past, unless it is below the history floor. The slot is stored before the floor is checked, and
+    /// Opens a snapshot of the past, unless it is below both floors. The slot is stored before the floors are checked, and
     /// [`Sequencer::oldest_snapshot`] reads them in the other order, so one of the two holds the horizon.
     pub fn begin_past(self: &std::rc::Rc<Snapshots>, timestamp: Timestamp) -> Option<Snapshot> {
         let snapshot = self.add((timestamp, None));
         self.sequencer.set_oldest(self.shard, self.oldest());
         fence(Ordering::SeqCst);
-        self.sequencer.history.covers(timestamp).then_some(snapshot)
+        (self.sequencer.history.covers(timestamp) || self.sequencer.slot_floor.covers(timestamp)).then_some(snapshot)
+    }
+
+    /// Opens a snapshot of one database that some core of the cluster keeps open for as long (`kv/exports.rs`).
+    pub(crate) fn begin_held(self: &std::rc::Rc<Snapshots>, timestamp: Timestamp, database: DatabaseId) -> Snapshot {
+        self.sequencer.saw(timestamp);
+        let snapshot = self.add((timestamp, Some(database)));
+        self.sequencer.set_oldest(self.shard, self.oldest());
+        snapshot
     }
 
     /// From now on, the open snapshots of one database hold back no other (`horizons.rs`).

@@ -68,7 +68,10 @@ const MISSING: &[(&str, &str)] = &[
     ("seeding random()", "setseed"),
     ("a snapshot as a value", "txid_current_snapshot pg_current_snapshot txid_snapshot_* pg_snapshot_*"),
     ("a file of the write-ahead log", "pg_walfile_* pg_switch_wal pg_ls_waldir"),
-    ("a replication slot", "pg_create_*_slot pg_drop_replication_slot pg_logical_*"),
+    ("a physical replication slot", "pg_create_physical_replication_slot pg_sync_replication_slots"),
+    ("copying a replication slot", "pg_copy_*_replication_slot"),
+    ("reading a slot without a replication connection", "pg_logical_slot_*"),
+    ("a message in the stream of changes", "pg_logical_emit_message"),
 ];
 
 impl Binder<'_> {

@@ -180,6 +180,22 @@ pub const ALL: &[Relation] = &[
             ("reason", TEXT),
         ],
     ),
+    view(
+        13_936,
+        "replication_slots",
+        &[
+            ("slot_name", TEXT),
+            ("database", TEXT),
+            ("state", TEXT),
+            ("temporary", BOOL),
+            ("node", TEXT),
+            ("pid", INT4),
+            ("confirmed_lsn", DataType::of(TypeKind::PgLsn)),
+            ("lag_seconds", FLOAT8),
+            ("retained_bytes", INT8),
+            ("invalidation", TEXT),
+        ],
+    ),
     view(13_921, crate::catalog::DIVERGENT_OPS, crate::catalog::DIVERGENT_OPS_COLUMNS),
 ];
 

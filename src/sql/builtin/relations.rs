@@ -34,7 +34,11 @@ impl Relation {
 
     /// The feature without which some node may lack it, and so could not run a view or routine that names it.
     pub(crate) fn feature(&self) -> Option<Feature> {
-        (self.name == "index_conversions").then_some(Feature::AutoPartitioning)
+        match self.name {
+            "index_conversions" => Some(Feature::AutoPartitioning),
+            "replication_slots" => Some(Feature::ChangeStreams),
+            _ => None,
+        }
     }
 
     /// Whether PostgreSQL stores it as a table.

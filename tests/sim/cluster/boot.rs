@@ -136,6 +136,7 @@ impl Boot {
                 config: config.clone(),
                 cores: label.cores(),
                 is_resizing: label.target_cores.is_some(),
+                is_restored: label.is_restored,
                 hot_spot_interval: None,
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),

@@ -28,6 +28,8 @@ mod cascade_tests;
 #[cfg(test)]
 mod catalog_lookup_tests;
 #[cfg(test)]
+mod change_stream;
+#[cfg(test)]
 mod claim_fault_tests;
 mod client;
 #[cfg(test)]
@@ -177,6 +179,8 @@ mod sequence_draw_tests;
 mod sequence_tests;
 #[cfg(test)]
 mod serializable_tests;
+#[cfg(test)]
+mod slot_tests;
 #[cfg(test)]
 mod snapshot_tests;
 #[cfg(test)]

@@ -6,6 +6,7 @@ pub mod given_statistics;
 mod lock_batch;
 pub mod locking;
 pub mod outcomes;
+pub mod slots;
 
 use super::{
     Execution,

@@ -4,6 +4,7 @@ pub mod conflict_views;
 pub mod multi_views;
 pub mod node_views;
 pub mod server_views;
+pub mod slot_views;
 pub mod statistics_views;
 
 use crate::{
@@ -183,6 +184,7 @@ async fn rows(
             let is_here = |table: &Table| catalog.schema(table.schema).is_some_and(|it| it.database == database);
             Ok(index_conversions::list(catalog, is_here).into_iter().map(conversion_row).collect())
         }
+        "replication_slots" => slot_views::system_rows(core).await,
         "links" => Ok(multi_views::link_rows(core).await),
         "conflicts" => boxed(conflict_views::count_rows(core, catalog, (database, role))).await,
         "conflict_log" => boxed(conflict_views::log_rows(core, catalog, (database, role), held)).await,

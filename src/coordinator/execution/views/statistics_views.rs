@@ -74,6 +74,9 @@ pub async fn rows(core: &Core, relation: &Relation, wanted: &[usize], context: &
                 relation.name,
             )
         }
+        "pg_replication_slots" | "pg_stat_replication" | "pg_stat_replication_slots" => {
+            super::slot_views::postgres_rows(core, &viewer, relation.name).await?
+        }
         "pg_sequences" if wants("last_value") => sequences(core, &viewer).await?,
         "pg_prepared_statements" | "pg_cursors" => {
             let Some(session) = core.session_activity(context.session.process_id) else { return Ok(None) };
@@ -95,7 +98,7 @@ pub(crate) fn timestamp(micros: i64) -> Value {
 }
 
 /// Whether the reader may see what a role does.
-fn may_watch(viewer: &Viewer<'_>, role: u32) -> bool {
+pub(super) fn may_watch(viewer: &Viewer<'_>, role: u32) -> bool {
     let roles = viewer.catalog.roles();
     roles.is_superuser(viewer.role())
         || [RoleId(role), RoleId::READ_ALL_STATS].iter().any(|it| roles.has_privileges_of(viewer.role(), *it))
@@ -136,7 +139,7 @@ fn session_row(viewer: &Viewer<'_>, session: &SessionReport, locks: &[LockInfo])
         state: session.state(),
         query_id: Some(session.query_id).filter(|id| *id != 0),
         query: &session.text,
-        backend_type: "client backend",
+        backend_type: if session.is_replication { "walsender" } else { "client backend" },
     })
 }
 

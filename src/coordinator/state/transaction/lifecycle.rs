@@ -156,6 +156,7 @@ impl Connection {
             contended: _,
             writes_only_temporary: _,
             statement_storages: _,
+            temporary_slots: _,
         } = self;
         !advisory.is_in_use()
             && !temporary.acts_on_commit()

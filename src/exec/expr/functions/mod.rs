@@ -43,6 +43,7 @@ pub mod sequences;
 pub mod series;
 pub(crate) mod server;
 pub mod session;
+pub mod slots;
 pub(crate) mod statistics;
 pub mod strings;
 pub mod subquery;

@@ -1,4 +1,4 @@
-//! The routes that pause replication, and compare and repair the replicas of multi-leader tables.
+//! The routes that list slots, pause replication, and compare and repair the replicas of multi-leader tables.
 
 use super::partitions::action_table;
 use crate::{
@@ -17,6 +17,7 @@ pub(super) fn group() -> Group {
         Route::get("/nodes/{id}/replication", is_paused),
         Route::post("/nodes/{id}/replication", pause),
         Route::post("/cluster/actions/anti_entropy", anti_entropy),
+        Route::get("/cluster/slots", slots),
     ];
     Group { routes, openapi: include_str!("replication.json") }
 }
@@ -41,4 +42,9 @@ async fn anti_entropy(request: Request) -> Result<Response> {
     let (table, repair) = (action_table(&mut parameters)?, parameters.parsed("repair", "true or false")?);
     parameters.finish()?;
     Response::json(&request.coordinator()?.partitions().anti_entropy(&table, repair.unwrap_or(true)).await?)
+}
+
+async fn slots(request: Request) -> Result<Response> {
+    request.parameters()?.finish()?;
+    Response::json(&request.coordinator()?.monitor().slots().await?)
 }

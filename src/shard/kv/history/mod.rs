@@ -6,6 +6,7 @@
 //!
 //! Invariant: a node raises its floor only to a committed oldest sample, so every sample of a valid window can be read.
 
+pub mod clock;
 mod map;
 pub mod sampler;
 
@@ -61,7 +62,10 @@ fn resolve(kv: &Kv, micros: i64) -> Boxed<'_, Result<(PastTime, Vec<TabletId>)>>
 
 /// Opens the snapshot of a time that [`open`] has found, unless it has expired since.
 pub async fn pin(kv: &Kv, time: PastTime) -> Result<Snapshot> {
-    match kv.router().tablets().own().begin_past_snapshot(time.snapshot) {
+    let tablets = kv.router().tablets();
+    // The versions that only a slot keeps are not for queries.
+    let is_history = |_: &Snapshot| tablets.clock().shared().history().covers(time.snapshot);
+    match tablets.own().begin_past_snapshot(time.snapshot).filter(is_history) {
         Some(snapshot) => Ok(snapshot),
         None => Err(too_old(kv, time.micros, current_window(kv).await?.1.as_ref())),
     }
@@ -171,11 +175,18 @@ impl UnusedTablets {
         self.0.retain(|tablet, _| unused.contains(tablet));
         unused.retain(|tablet| {
             let since = *self.0.entry(*tablet).or_insert_with(|| clock.now());
-            since < clock.shared().history().get()
+            since < clock.shared().kept_from()
                 || topology.pool_of(*tablet).mode != Mode::Raft
                 || topology.loses_history_with(*tablet, |node| kv.control().is_dead(node))
         });
         unused
+    }
+
+    /// Whether a replication slot may have unread changes in one of these unused tablets.
+    pub fn are_needed_by_slots(&self, kv: &Kv, tablets: &[TabletId]) -> bool {
+        let (floor, topology) = (kv.router().tablets().clock().shared().slot_floor().get(), kv.router().topology());
+        let mut of_raft = tablets.iter().filter(|tablet| topology.pool_of(**tablet).mode == Mode::Raft);
+        of_raft.any(|tablet| self.0.get(tablet).is_some_and(|since| *since >= floor))
     }
 }
 

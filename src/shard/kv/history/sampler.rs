@@ -20,7 +20,7 @@ use crate::{
 };
 use std::time::Duration;
 
-const INTERVAL_MIN: Duration = Duration::from_millis(250);
+pub(super) const INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The samples of a window: a day's at the shortest interval. A longer window has longer intervals.
 const SAMPLES_MAX: u32 = 345_600;
 /// The rows that one transaction deletes.
@@ -112,17 +112,17 @@ impl Sampler {
 }
 
 /// The result of sealing a snapshot.
-struct Seal {
+pub(in crate::kv) struct Seal {
     /// A time by which it was done.
-    wall_micros: i64,
+    pub wall_micros: i64,
     /// How far apart the nodes' clocks were at least.
-    skew_millis: u32,
+    pub skew_millis: u32,
     /// The tablets that could not be reached.
-    unsealed: Vec<TabletId>,
+    pub unsealed: Vec<TabletId>,
 }
 
 /// Keeps later commits out of a snapshot: a leader whose clock is behind could otherwise commit below it.
-async fn seal(kv: &Kv, snapshot: Timestamp) -> Seal {
+pub(in crate::kv) async fn seal(kv: &Kv, snapshot: Timestamp) -> Seal {
     let (router, env) = (kv.router(), kv.router().env());
     if router.tablets().own().is_broken(Broken::UnsealedHistory) {
         return Seal { wall_micros: env.wall_micros(), skew_millis: 0, unsealed: Vec::new() };
@@ -191,7 +191,7 @@ fn delete_before(number: u64, window: &mut Window) -> Vec<Write> {
     numbers.map(|number| Write { key: Sample::key(number), kind: WriteKind::Delete }).collect()
 }
 
-async fn commit(writer: Transaction, writes: Vec<Write>) -> Result<()> {
+pub(in crate::kv) async fn commit(writer: Transaction, writes: Vec<Write>) -> Result<()> {
     let mut batch = WriteBatch::new(writer.catalog(), Vec::new());
     batch.push_all(writes)?;
     writer.commit_with(batch, Some(WAIT_MAX)).await.map(drop)

@@ -111,3 +111,18 @@ export async function loadPaused(node: string, signal: AbortSignal): Promise<boo
 export function setPaused(node: string, paused: boolean): Promise<unknown> {
   return request("POST", pausePath(node), { body: { paused } });
 }
+
+export interface Slot {
+  slot_name: string;
+  /** Null for the slot of a backup. */
+  database: string | null;
+  state: "active" | "inactive" | "invalid";
+  node: string | null;
+  lag_seconds: number | null;
+  retained_bytes: number;
+  invalidation: string | null;
+}
+
+export function loadSlots(signal: AbortSignal): Promise<Slot[]> {
+  return select(DEFAULT_DATABASE, { sql: "SELECT * FROM system.replication_slots ORDER BY slot_name" }, signal);
+}

@@ -221,3 +221,12 @@ test("counters and sets take their operations, in records and in columns", async
   await confirm(page, "Save");
   await expect(rowsOf(page, "Rows")).toHaveText(["/Home17{b}9"]);
 });
+
+test("a slot is listed with its lag until it is dropped", async ({ page, cluster }) => {
+  await cluster.sql("SELECT slot_name FROM pg_create_logical_replication_slot('feed', 'pgoutput')");
+  await page.goto("/#/replication");
+  await expect(rowsOf(page, "Slots").filter({ hasText: "feed" })).toContainText(/inactive.*\d (s|min)/);
+  await cluster.sql("SELECT pg_drop_replication_slot('feed')");
+  await page.reload();
+  await expect(card(page, "Slots")).toContainText("There are no slots");
+});

@@ -15,6 +15,7 @@ import { DivergentRows } from "./DivergentRows";
 import { Fingerprints } from "./Fingerprints";
 import { Hints } from "./Hints";
 import { Nodes } from "./Nodes";
+import { Slots } from "./Slots";
 import { antiEntropyAction } from "./actions";
 import { REFRESH_MS } from "./refresh";
 
@@ -58,6 +59,7 @@ export function AllTables({ database, tables }: { database: string; tables: Repl
         <Nodes replicas={replicas} />
         <Hints />
       </div>
+      <Slots />
       <DivergentRows database={database} />
     </>
   );
