@@ -19,6 +19,7 @@ shortcuts() {
   tests+=(increment_under_faults linearizable_under_faults faults_take_effect_once cached_plans_follow_the_changes)
   tests+=(cancelled_under_faults a_replica_stays_exactly)
   tests+=(change_their_replication_under_faults)
+  tests+=(is_rebuilt_from_its_stream)
   tests+=(rules_and_losers_hold_under_faults)
   tests+=(any_zone_is_lost_under_faults long_values_outlast_faults)
   scenarios "$1" "$2" "${tests[@]}"

@@ -116,11 +116,11 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["state"],
             &["execution"],
-            &["dml", "jobs"],
+            &["changes", "dml", "jobs"],
             &["ddl", "vacuum", "partitions", "backup"],
             &["routines"],
             &["session", "verify"],
-            &["key_value", "monitor", "access", "lost_writes", "index_rebuilds", "mod"],
+            &["key_value", "monitor", "access", "lost_writes", "index_rebuilds", "row_expiry", "mod"],
         ],
     ),
 ];

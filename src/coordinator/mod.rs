@@ -13,6 +13,7 @@
 
 mod access;
 mod backup;
+pub mod changes;
 mod ddl;
 mod dml;
 mod execution;
@@ -23,6 +24,7 @@ mod lost_writes;
 mod monitor;
 mod partitions;
 pub(crate) mod routines;
+mod row_expiry;
 mod session;
 mod state;
 pub(crate) mod vacuum;
@@ -44,8 +46,8 @@ use std::rc::Rc;
 
 pub use access::{Access, Credentials, NamespaceUse};
 pub use backup::{
-    BackupRow, Contents, Export, ExportOptions, ExportPage, Part, RestoreStep, TableChoice, TableRestore, TableStep,
-    backup_rows, decode_catalog, encode_catalog,
+    BackupRow, Contents, DatabaseRestore, DatabaseStep, Export, ExportOptions, ExportPage, OidTranslation, Part,
+    RestoreStep, TableChoice, TableRestore, TableStep, backup_rows, decode_catalog, encode_catalog, parts_of,
 };
 pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};
@@ -65,6 +67,7 @@ pub use session::{
     Session,
     prepared::Prepared,
     protocol::{Fetch, IdleLimit, Started, Watcher},
+    replication::{ReplicationCommands, ReplicationReply, ReplicationSender, no_physical_replication},
     shortcuts::lookahead::{Extent, Lookahead, Reach},
     tag::Tag,
 };
@@ -98,6 +101,11 @@ impl Coordinator {
     /// Stores `--defaults`, or fails if others apply. Call it on the first core, before any core serves.
     pub fn settle_defaults(&self, wanted: crate::catalog::Preset, is_joining: bool) -> Boxed<'_, Result<()>> {
         boxed(async move { jobs::defaults::settle(&self.0, wanted, is_joining).await })
+    }
+
+    /// Pauses the expiry of all rows. Call it at the first start of a restored node, before its jobs.
+    pub fn pause_row_expiry(&self) -> Boxed<'_, Result<()>> {
+        boxed(row_expiry::pause_all(&self.0))
     }
 
     /// The coordinator of a shard's core.
@@ -157,6 +165,16 @@ impl Coordinator {
         rows: &'a [u8],
     ) -> Boxed<'a, Result<TableRestore>> {
         boxed(backup::restore_table(&self.0, step, choice, rows))
+    }
+
+    /// The same for one database.
+    pub fn restore_database<'a>(
+        &'a self,
+        step: DatabaseStep,
+        choice: &'a TableChoice,
+        rows: &'a [u8],
+    ) -> Boxed<'a, Result<DatabaseRestore>> {
+        boxed(backup::restore_database(&self.0, step, choice, rows))
     }
 
     /// Takes the next step in checking indexes, constraints and replicas. The first step has no cursor.
@@ -291,7 +309,7 @@ impl Coordinator {
 
     /// Starts this core's jobs for partitions, lost writes and time zones; they run until it stops.
     pub fn reshape(&self) {
-        jobs::start_partition_jobs(&self.0);
+        jobs::start_partition_jobs(&self.0, row_expiry::starter());
         lost_writes::start(&self.0);
         self.0.shard.env().spawn(TaskClass::Background, index_rebuilds::run(Rc::downgrade(&self.0))).detach();
     }

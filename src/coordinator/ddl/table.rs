@@ -8,7 +8,7 @@ use super::{
     keyspace, quorums, sequence,
 };
 use crate::{
-    base::{boxed::boxed, ids::TableId, limits, sqlstate::SqlState},
+    base::{boxed::boxed, features::Feature, ids::TableId, limits, sqlstate::SqlState},
     catalog::{Partitioning, SQL_KEYSPACE, Table},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
@@ -100,7 +100,6 @@ async fn descriptor(execution: &mut Execution<'_>, create: &CreateTable) -> Resu
         engine: create.engine,
         is_auto: create.placement.partitioning == Partitioning::Auto,
         unlogged: create.unlogged,
-        parameters: create.parameters.clone(),
         ..Table::new(id, create.schema, &create.name, SQL_KEYSPACE, storage)
     };
     for (position, column) in create.columns.iter().enumerate() {
@@ -112,6 +111,7 @@ async fn descriptor(execution: &mut Execution<'_>, create: &CreateTable) -> Resu
     if let Some(options) = &create.multi {
         table.set_multi(options.clone());
     }
+    super::expiry::apply(execution, &mut table, &create.parameters, &[])?;
     Ok(table)
 }
 
@@ -138,7 +138,10 @@ pub async fn truncate(
     }
     for &id in tables {
         let storage = new_storage(execution, id).await?;
-        change_table(execution, id, |table| table.storage = storage)?;
+        let is_counted = execution.connection.core.shard.router().is_enabled(Feature::ChangeStreams);
+        change_table(execution, id, |table| {
+            (table.storage, table.truncations) = (storage, table.truncations.wrapping_add(is_counted.into()));
+        })?;
         if restart_identity {
             sequence::restart_owned(execution, id)?;
         }

@@ -123,6 +123,10 @@ pub enum Broken {
     KeepsCachedPlans,
     /// A follower serves a read before it has applied the closed timestamp.
     IgnoresFollowerLag,
+    /// A tablet gives the changes up to a timestamp that it has not closed.
+    ReadsUnclosedChanges,
+    /// An exported snapshot holds the cluster's horizon only until its exporter ends.
+    ForgetsImporters,
     /// A multi-leader replica counts an operation for all earlier ones of its origin.
     DropsGaps,
     /// A multi-leader replica purges tombstones by age alone.
@@ -171,6 +175,8 @@ pub enum Broken {
     RechecksOldVersions,
     /// A batch of new rows ignores the locks and pending commits of its keys.
     InsertsPastOthers,
+    /// A change stream takes the copies and sweeps of moves for changes.
+    StreamsStrayVersions,
 }
 
 impl Broken {

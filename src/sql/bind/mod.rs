@@ -85,6 +85,7 @@ mod scope;
 mod select;
 pub(crate) mod select_state;
 pub(crate) mod sequence;
+pub mod sessionless;
 pub(crate) mod set_calls;
 mod set_operation;
 mod setting_changes;

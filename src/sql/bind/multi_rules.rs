@@ -4,14 +4,13 @@
 //! result. So the expressions are immutable, and call no function that a user could replace.
 
 use super::{
-    BindContext, BindState,
     ddl::modes::{check_name, no_primary_key, no_unique},
-    stored::{Row, bind_stored, is_mutable},
+    sessionless::{bind, evaluate, session_of},
+    stored::is_mutable,
     write_rules::program,
 };
 use crate::{
     base::{
-        batch::Batch,
         modes::Conflict,
         row,
         sqlstate::SqlState,
@@ -21,12 +20,10 @@ use crate::{
     catalog::{Catalog, CheckConstraint, Column, FIRST_USER_OID, RowRules, StoredSql, Table, show_value},
     error::{Error, Result},
     sql::{
-        actor::Actor,
-        expr::{self, Context, Expr, SessionFacts},
+        expr::{Context, Expr, SessionFacts},
         parse::zones::zones_in,
         plan::{
             expressions::{BOOL, any, columns_of, needs_coordinator},
-            statistics::Unknown,
             write::RowProgram,
         },
     },
@@ -157,29 +154,6 @@ fn generated_columns(table: &Table) -> impl Iterator<Item = (usize, &Column, &St
     table.live_columns().filter_map(|(position, column)| Some((position, column, column.generated.as_ref()?)))
 }
 
-/// The default settings, in the table's database.
-fn session_of(catalog: &Catalog, table: &Table) -> SessionFacts {
-    let database_id = catalog.schema(table.schema).map(|schema| schema.database).unwrap_or_default();
-    let mut session = SessionFacts { catalog: Arc::new(catalog.clone()), database_id, ..SessionFacts::default() };
-    session.style.types = catalog.types();
-    session
-}
-
-fn bind(table: &Table, sql: &StoredSql, to: DataType, session: &SessionFacts) -> Result<Expr> {
-    let context = BindContext {
-        catalog: &session.catalog,
-        database: session.database_id,
-        search_path: &[],
-        actor: Actor::administrator(""),
-        settings: &|_| None,
-        style: &session.style,
-        fixes_clock: false,
-        statistics: &Unknown,
-        state: &BindState::default(),
-    };
-    bind_stored(sql, Row::Table(table), Some(to), &context)
-}
-
 /// Binds the rules of a table that has passed [`check_definition`].
 pub fn bind_rules(catalog: &Catalog, table: &Table) -> Result<Arc<dyn RowRules>> {
     let (session, mut generated, mut checks) = (session_of(catalog, table), Vec::new(), Vec::new());
@@ -210,9 +184,7 @@ struct BoundRules {
 
 impl BoundRules {
     fn evaluate(&self, program: &RowProgram, values: &[Value]) -> Result<Value> {
-        let mut input = Batch::new(program.inputs.iter().map(|(_, data_type)| *data_type));
-        input.push_row(program.inputs.iter().map(|(position, _)| values[*position].clone()));
-        Ok(expr::evaluate(&program.expressions[0], &input, &self.context)?.value(0))
+        evaluate(program, values, &self.context)
     }
 
     /// The name of the first of the selected constraints that a row violates.

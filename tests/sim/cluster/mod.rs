@@ -156,6 +156,8 @@ mod record_batch_tests;
 #[cfg(test)]
 mod recover_tests;
 #[cfg(test)]
+mod relative_time_tests;
+#[cfg(test)]
 mod repair_tests;
 mod repartition;
 #[cfg(test)]
@@ -180,6 +182,8 @@ mod sequence_tests;
 #[cfg(test)]
 mod serializable_tests;
 #[cfg(test)]
+mod shared_snapshot_tests;
+#[cfg(test)]
 mod slot_tests;
 #[cfg(test)]
 mod snapshot_tests;
@@ -203,6 +207,8 @@ mod trace;
 mod verify;
 #[cfg(test)]
 mod verify_tests;
+#[cfg(test)]
+mod version_tests;
 mod workload;
 #[cfg(test)]
 mod write_batch_tests;

@@ -2,7 +2,7 @@
 //!
 //! What it is: [`Scratch`], a core's folder for them, and [`ScratchFile`], the file of one executor, which does what the
 //! executor's operators ask for ([`Executor::take_work`]): keeps blocks and gives them back. The coordinator spills through
-//! [`RowStore`] and [`KeyMap`].
+//! [`RowStore`], [`KeyMap`] and [`Sorter`].
 //!
 //! What it does not do: nothing here is ever synced or recovered.
 //!
@@ -17,6 +17,7 @@ mod key_map;
 mod key_run;
 mod row_store;
 mod shared;
+mod sorter;
 mod space;
 #[cfg(test)]
 mod store_tests;
@@ -26,6 +27,7 @@ mod tests;
 pub use crate::rpc::ScratchStatistics as Statistics;
 pub use key_map::KeyMap;
 pub use row_store::{RowStore, SpillLimits};
+pub use sorter::{Sorted, Sorter};
 
 use super::scans::Scans;
 use crate::{

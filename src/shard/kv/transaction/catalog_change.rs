@@ -69,6 +69,9 @@ async fn commit_locked(transaction: &mut Transaction, change: CatalogChange) -> 
     match prepared {
         Ok(at) => {
             let involved = transaction.table_locks.tablets() | &transaction.participants;
+            if has_streams(kv) {
+                boxed(advance_clocks(kv, at, &involved)).await;
+            }
             let catalog = Arc::new(catalog);
             let installed = kv.control().install_catalog(&catalog, &involved).await;
             decide(kv, id, &participants, Decision::Commit(at), true).await;
@@ -91,6 +94,23 @@ async fn commit_locked(transaction: &mut Transaction, change: CatalogChange) -> 
             }
             Err(outcome_unknown(error))
         }
+    }
+}
+
+fn has_streams(kv: &Kv) -> bool {
+    kv.router().leaders_can_change() && kv.router().topology().settings.slots.generation().is_some()
+}
+
+/// Makes the writes that follow a change commit after it, as a change stream decodes each with the catalog of its timestamp. Many
+/// writes ask for no epoch. A leader that this node cannot reach may be reached through another, and a new one begins with an epoch.
+async fn advance_clocks(kv: &Kv, at: Timestamp, involved: &BTreeSet<TabletId>) {
+    kv.router().note_commit(at);
+    kv.control().seal_snapshots().await;
+    let topology = kv.router().topology();
+    let read =
+        |tablet: &TabletId| kv.router().call(*tablet, calls::GetMany { view: ReadView::at(at), keys: Vec::new() });
+    if let Err(error) = all(involved.iter().filter(|tablet| !topology.is_multi(**tablet)).map(read).collect()).await {
+        log_undelivered(&error, format_args!("a leader has not heard the time of a schema change"));
     }
 }
 
@@ -180,6 +200,9 @@ async fn resolve(kv: &Kv, id: TransactionId, version: u64, involved: &BTreeSet<T
     // Nobody else has changed it: the lock of the catalog is still ours.
     let committed = catalog.version() >= version;
     tracing::info!(transaction = %id, committed, "a change of the catalog is resolved");
+    if has_streams(kv) && kv.catch_up().await.is_ok() {
+        boxed(advance_clocks(kv, kv.router().tablets().clock().now(), involved)).await;
+    }
     match kv.control().install_catalog(&catalog, involved).await {
         Ok(()) => unlock(kv, id, involved, None).await,
         Err(_) => install_and_unlock(kv, id, &catalog, involved).await,

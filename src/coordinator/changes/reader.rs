@@ -1,0 +1,92 @@
+//! Turns rounds into events.
+
+use super::{
+    Event, Scope,
+    published::PublishedTables,
+    record::Change,
+    round::{Places, Round, Versions, changed_catalog},
+    source::Source,
+    transaction::{Commit, Transaction},
+};
+use crate::{
+    base::{boxed::boxed, ids::TableId, time::Timestamp},
+    catalog::Catalog,
+    error::Result,
+};
+use std::{rc::Rc, sync::Arc};
+
+/// The state of a stream between two events.
+pub struct Reader {
+    source: Rc<Source>,
+    scope: Scope,
+    /// That of the last commit which was taken from a round.
+    catalog: Arc<Catalog>,
+    tables: PublishedTables,
+    /// The end of the last round, and the places of that time.
+    until: Timestamp,
+    places: Places,
+    round: Option<Versions>,
+    sending: Option<Transaction>,
+}
+
+impl Reader {
+    pub fn new(source: Rc<Source>, scope: Scope, catalog: Arc<Catalog>, after: Timestamp) -> Reader {
+        let (tables, places) = (PublishedTables::new(&source, &scope, &catalog), Places::of(&scope, &catalog));
+        Reader { source, scope, catalog, tables, until: after, places, round: None, sending: None }
+    }
+
+    pub async fn next(&mut self) -> Result<Event> {
+        let Some(transaction) = &mut self.sending else { return boxed(self.begin()).await };
+        if !transaction.truncated.is_empty() {
+            return Ok(Event::Truncate(std::mem::take(&mut transaction.truncated)));
+        }
+        let Some((key, record)) = transaction.changes.next_with(&[]).await? else {
+            let commit = Event::Commit(transaction.at);
+            self.sending = None;
+            return Ok(commit);
+        };
+        let (table, change) = Change::decode(&record)?;
+        match self.tables.get(TableId(table)).await? {
+            Some(table) => table.event(change),
+            None => Ok(Event::Stored { key, value: change.new.map(<[u8]>::to_vec) }),
+        }
+    }
+
+    /// Begins the next transaction that has changes, or ends the round.
+    async fn begin(&mut self) -> Result<Event> {
+        if self.round.is_none() {
+            boxed(self.read_round()).await?;
+        }
+        while let Some(versions) = &mut self.round
+            && let Some(at) = versions.next_commit()
+        {
+            let (rows, mut changes) = (versions.catalog_rows_of(at).await?, self.source.sorter());
+            for (key, value) in rows.iter().filter(|_| self.scope.is_everything()) {
+                changes.push(key.clone(), Change { old: None, new: value.as_deref() }.encode(0)).await?;
+            }
+            let after = changed_catalog(&self.catalog, rows)?;
+            let before = std::mem::replace(&mut self.catalog, after.clone());
+            if !Arc::ptr_eq(&before, &after) {
+                self.tables = PublishedTables::new(&self.source, &self.scope, &after);
+            }
+            let commit = Commit { source: &self.source, scope: &self.scope, at, before: &before, after: &after };
+            let transaction = commit.read(versions, &mut self.tables, changes).await?;
+            if !transaction.truncated.is_empty() || transaction.changes.peek().is_some() {
+                self.sending = Some(transaction);
+                return Ok(Event::Begin { timestamp: at, catalog: after });
+            }
+        }
+        self.round = None;
+        Ok(Event::Closed(self.until))
+    }
+
+    async fn read_round(&mut self) -> Result<()> {
+        let until = self.source.present().await?;
+        if until > self.until {
+            let round = Round { source: &self.source, scope: &self.scope, since: self.until, until };
+            self.round = Some(round.collect(&self.catalog, &mut self.places).await?);
+            self.until = until;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,185 @@
+//! Collects the versions of an interval, and sorts them by commit timestamp and key.
+//!
+//! The catalog's versions come first. Replaying them gives all storages and tablets that the stream's tables had at any time of the
+//! interval, so one pass over those reads a backlog with any number of schema changes and moves.
+
+use super::{
+    Scope,
+    record::Change,
+    source::{Source, index_prefix},
+};
+use crate::{
+    base::{
+        ids::{IndexId, KeyspaceId, StorageId, TabletId},
+        time::Timestamp,
+    },
+    catalog::{self, Catalog, SYSTEM_PREFIX, Table, sequence_blocks::Counter},
+    error::Result,
+    fragment::scratch::{Sorted, Sorter},
+    kv::{
+        history,
+        versions::{VersionQuery, VersionScan, VersionSource},
+    },
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// The most storages in one call.
+const SOURCES_MAX: usize = 1024;
+const TIMESTAMP_BYTES: usize = size_of::<Timestamp>();
+
+/// User keys with their new values.
+pub type CatalogRows = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// Where the rows of a stream's tables lie.
+#[derive(Default)]
+pub struct Places {
+    storages: BTreeSet<StorageId>,
+    keyspaces: BTreeSet<KeyspaceId>,
+    tablets: BTreeSet<TabletId>,
+}
+
+impl Places {
+    pub fn of(scope: &Scope, catalog: &Catalog) -> Places {
+        let mut places = Places::default();
+        catalog.tables().for_each(|table| places.add_table(scope, catalog, table));
+        places
+    }
+
+    fn add_table(&mut self, scope: &Scope, catalog: &Catalog, table: &Table) {
+        if !scope.includes(catalog, table) {
+            return;
+        }
+        self.storages.insert(table.storage);
+        for keyspace in table.keyspaces().filter(|id| *id == table.keyspace || scope.is_everything()) {
+            if self.keyspaces.insert(keyspace) {
+                self.add_tablets(catalog, keyspace);
+            }
+        }
+    }
+
+    fn add_tablets(&mut self, catalog: &Catalog, keyspace: KeyspaceId) {
+        self.tablets
+            .extend(catalog.keyspace(keyspace).into_iter().flat_map(|it| it.tablets()).map(|(tablet, _)| tablet));
+    }
+
+    /// Adds the places that a change of the catalog brings.
+    fn follow(&mut self, scope: &Scope, before: &Catalog, after: &Catalog) {
+        let tables: Vec<&Arc<Table>> = match scope.publications(before) == scope.publications(after) {
+            true => after.tables_changed_since(before).into_iter().filter_map(|id| after.table(id)).collect(),
+            false => after.tables().collect(),
+        };
+        tables.into_iter().for_each(|table| self.add_table(scope, after, table));
+        for moved in after.keyspaces_before_moves(before) {
+            if self.keyspaces.contains(&moved.id) {
+                self.add_tablets(after, moved.id);
+            }
+        }
+    }
+}
+
+/// Versions in the order of their commits. In each commit the catalog's rows come first, since they have the least keys.
+pub struct Versions(Sorted);
+
+impl Versions {
+    pub fn next_commit(&self) -> Option<Timestamp> {
+        Some(Timestamp(u64::from_be_bytes(*self.0.peek()?.first_chunk()?)))
+    }
+
+    /// The next user key of a commit, and its encoded [`Change`] with the tablet as origin.
+    pub async fn next_of(&mut self, commit: Timestamp) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        let Some((mut key, change)) = self.0.next_with(&commit.0.to_be_bytes()).await? else { return Ok(None) };
+        key.drain(..TIMESTAMP_BYTES);
+        Ok(Some((key, change)))
+    }
+
+    pub async fn catalog_rows_of(&mut self, commit: Timestamp) -> Result<CatalogRows> {
+        let mut rows = Vec::new();
+        while self.0.peek().is_some_and(|key| key[TIMESTAMP_BYTES..].starts_with(&SYSTEM_PREFIX))
+            && let Some((key, change)) = self.next_of(commit).await?
+        {
+            rows.push((key, Change::decode(&change)?.1.new.map(<[u8]>::to_vec)));
+        }
+        Ok(rows)
+    }
+}
+
+/// The catalog after a commit that has written these rows.
+pub fn changed_catalog(before: &Arc<Catalog>, rows: CatalogRows) -> Result<Arc<Catalog>> {
+    if rows.is_empty() {
+        return Ok(before.clone());
+    }
+    let mut after = Catalog::clone(before);
+    catalog::apply(&mut after, rows).map(|()| Arc::new(after))
+}
+
+fn sort_key(commit: Timestamp, key: &[u8]) -> Vec<u8> {
+    [&commit.0.to_be_bytes()[..], key].concat()
+}
+
+/// The commits after `since`, up to and including `until`.
+pub struct Round<'a> {
+    pub source: &'a Source,
+    pub scope: &'a Scope,
+    pub since: Timestamp,
+    pub until: Timestamp,
+}
+
+impl Round<'_> {
+    /// `first` and `places` are those of `since`. Afterwards `places` are those of `until`.
+    pub async fn collect(&self, first: &Arc<Catalog>, places: &mut Places) -> Result<Versions> {
+        let (system, mut sorter) = (catalog::system_tablet(first), self.source.sorter());
+        let mut prefixes = vec![SYSTEM_PREFIX.to_vec()];
+        if self.scope.is_everything() {
+            prefixes.extend([Counter::prefix().to_vec(), history::clock::key()]);
+        }
+        let sources = prefixes.into_iter().map(|prefix| VersionSource { prefix, with_previous: false });
+        self.scan(&[system], sources.collect(), &mut sorter).await?;
+
+        let (mut of_system, mut sorter) = (Versions(sorter.finish().await?), self.source.sorter());
+        let mut catalog = first.clone();
+        while let Some(commit) = of_system.next_commit() {
+            let rows = of_system.catalog_rows_of(commit).await?;
+            for (key, value) in &rows {
+                sorter
+                    .push(sort_key(commit, key), Change { old: None, new: value.as_deref() }.encode(system.0))
+                    .await?;
+            }
+            while let Some((key, change)) = of_system.next_of(commit).await? {
+                sorter.push(sort_key(commit, &key), change).await?;
+            }
+            let after = changed_catalog(&catalog, rows)?;
+            places.follow(self.scope, &catalog, &after);
+            catalog = after;
+        }
+        drop(of_system);
+
+        let tablets = Vec::from_iter(places.tablets.iter().copied());
+        for storages in Vec::from_iter(places.storages.iter().copied()).chunks(SOURCES_MAX) {
+            self.scan(&tablets, storages.iter().map(|storage| self.source_of(*storage)).collect(), &mut sorter).await?;
+        }
+        if !Arc::ptr_eq(first, &catalog) {
+            *places = Places::of(self.scope, &catalog);
+        }
+        sorter.finish().await.map(Versions)
+    }
+
+    fn source_of(&self, storage: StorageId) -> VersionSource {
+        match self.scope.is_everything() {
+            true => VersionSource { prefix: storage.0.to_be_bytes().to_vec(), with_previous: false },
+            false => VersionSource { prefix: index_prefix(storage, IndexId::PRIMARY), with_previous: true },
+        }
+    }
+
+    async fn scan(&self, tablets: &[TabletId], sources: Vec<VersionSource>, sorter: &mut Sorter) -> Result<()> {
+        let query = VersionQuery { since: self.since, until: self.until, sources };
+        let mut scan = VersionScan::new(self.source.shard.router(), tablets.to_vec(), query);
+        while let Some((tablet, page)) = self.source.page(&mut scan, tablets).await? {
+            for version in page {
+                let change = Change { old: version.previous.as_deref(), new: version.value.as_deref() };
+                sorter.push(sort_key(version.at, &version.key), change.encode(tablet.0)).await?;
+                self.source.shard.env().yield_if_needed().await;
+            }
+        }
+        Ok(())
+    }
+}

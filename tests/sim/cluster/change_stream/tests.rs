@@ -1,0 +1,320 @@
+//! What a stream sends of each kind of statement, and what that costs.
+
+use super::{
+    create_slot,
+    mirror::{Mirror, State},
+    publication,
+};
+use crate::cluster::{
+    Plan, Scenario,
+    history_tests::small_plan,
+    load_tests::copy,
+    statement_tests::{BALANCED, ask, session, shard},
+    tests::with_table_of,
+};
+use distdb::{
+    base::{sqlstate::SqlState, time::Timestamp, value::Value},
+    coordinator::{
+        DEFAULT_NAMESPACE, Export, RecordKey, RestoreStep, Session, TableChoice, TableStep,
+        changes::{ChangeStream, Event, Scope},
+    },
+    shard::Shard,
+};
+use std::time::Duration;
+
+/// A session, and a stream of the publication `p`.
+struct Subscription {
+    shard: Shard,
+    session: Session,
+    start: State,
+    position: Timestamp,
+    stream: ChangeStream,
+}
+
+impl Subscription {
+    async fn after(scenario: &Scenario, setup: &str) -> Subscription {
+        let (shard, mut session) = (shard(&scenario.machines.all[0]), session(&scenario.machines.all[0]));
+        scenario.env.sleep(BALANCED).await;
+        ask(&mut session, setup).await.unwrap();
+        let position = create_slot(scenario, "s", None).await;
+        let stream = ChangeStream::open(&shard, publication("p"), position).await.unwrap();
+        Subscription { start: State::read(&shard, position).await.unwrap(), shard, session, position, stream }
+    }
+
+    async fn run(&mut self, text: &str) {
+        ask(&mut self.session, text).await.unwrap_or_else(|error| panic!("{text}: {error:?}"));
+    }
+
+    /// The transactions of one round.
+    async fn round(&mut self) -> String {
+        let show = |row: Vec<Value>| {
+            let values = row.iter().map(|value| match value {
+                Value::Text(text) => text.to_string(),
+                Value::Bytea(bytes) => String::from_utf8_lossy(bytes).into(),
+                other => other.as_integer().map_or("_".into(), |number| number.to_string()),
+            });
+            Vec::from_iter(values).join(",")
+        };
+        let (mut transactions, mut changes) = (String::new(), Vec::new());
+        loop {
+            match self.stream.next().await.unwrap() {
+                Event::Begin { .. } | Event::Stored { .. } => {}
+                Event::Truncate(tables) => {
+                    changes.extend(tables.iter().map(|table| format!("truncate {}", table.name)))
+                }
+                Event::Row { old: None, new, .. } => changes.push(format!("+{}", show(new.unwrap()))),
+                Event::Row { old: Some(old), new: None, .. } => changes.push(format!("-{}", show(old))),
+                Event::Row { old: Some(old), new: Some(new), .. } => {
+                    changes.push(format!("{}>{}", show(old), show(new)))
+                }
+                Event::Commit(_) => transactions += &format!("[{}]", std::mem::take(&mut changes).join(" ")),
+                Event::Closed(_) => return transactions,
+            }
+        }
+    }
+
+    /// Reads all again as one backlog, after a compaction, and in both scopes.
+    async fn check_backlog(&mut self, expected: &str) {
+        self.run("VACUUM FULL").await;
+        self.stream = ChangeStream::open(&self.shard, publication("p"), self.position).await.unwrap();
+        assert_eq!(self.round().await, expected);
+        let mut stream = ChangeStream::open(&self.shard, Scope::Everything, self.position).await.unwrap();
+        let (mut mirror, mut is_closed) = (Mirror::copy_of(&self.start, true), false);
+        while !is_closed {
+            let event = stream.next().await.unwrap();
+            is_closed = matches!(event, Event::Closed(_));
+            mirror.apply(event);
+        }
+        mirror.compare(&State::read(&self.shard, mirror.position).await.unwrap());
+        assert_eq!(mirror.problems, [""; 0]);
+    }
+}
+
+fn plan(nodes: u32) -> Plan {
+    Plan { cores: if nodes == 1 { 2 } else { 1 }, ..small_plan(1, nodes) }
+}
+
+/// Runs each line of a script, and expects the transactions that follow its `=>`.
+fn check(setup: &'static str, script: &'static str) {
+    for nodes in [1, 3] {
+        with_table_of(plan(nodes), move |scenario| async move {
+            let (mut subscription, mut all) = (Subscription::after(&scenario, setup).await, String::new());
+            for line in script.lines() {
+                let (text, expected) = line.split_once(" => ").unwrap_or((line, ""));
+                subscription.run(text).await;
+                assert_eq!(subscription.round().await, expected, "{nodes} nodes: {text}");
+                all += expected;
+            }
+            subscription.check_backlog(&all).await;
+        });
+    }
+}
+
+#[test]
+fn deletes_come_first_and_free_the_unique_values() {
+    check(
+        "CREATE TABLE t (k INT PRIMARY KEY, u INT UNIQUE, v INT); CREATE PUBLICATION p FOR ALL TABLES;
+        CREATE TABLE e (k INT PRIMARY KEY, name TEXT, state INT); CREATE UNIQUE INDEX ON e (lower(name)) WHERE state > 0;
+        CREATE FUNCTION f(n INT) RETURNS INT IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n; END';
+        CREATE TABLE x (k INT PRIMARY KEY, a INT, b INT, c INT, EXCLUDE (a WITH =)); CREATE UNIQUE INDEX ON x (f(b))",
+        "INSERT INTO t VALUES (1, 1, 0), (2, 2, 0), (3, NULL, 0) => [+1,1,0 +2,2,0 +3,_,0]
+        UPDATE t SET u = 3 WHERE k = 3 => [3,_,0>3,3,0]
+        UPDATE t SET v = v WHERE k = 3 => [3,3,0>3,3,0]
+        SELECT * FROM t FOR UPDATE
+        INSERT INTO t VALUES (9, 9, 9); DELETE FROM t WHERE k = 9
+        UPDATE t SET u = -u WHERE k < 3; UPDATE t SET u = 3 + u WHERE k < 3 => [-1,1,0 -2,2,0 +1,2,0 +2,1,0]
+        UPDATE t SET v = 1 WHERE k = 1; UPDATE t SET k = 0 WHERE k = 3 => [-3,3,0 +0,3,0 1,2,0>1,2,1]
+        INSERT INTO e VALUES (1, 'a', 1); INSERT INTO x VALUES (1, 1, 1, 1) => [+1,a,1 +1,1,1,1]
+        UPDATE e SET name = 'A', state = 2 => [1,a,1>1,A,2]
+        UPDATE e SET name = 'b' => [-1,A,2 +1,b,2]
+        UPDATE e SET state = 0 => [-1,b,2 +1,b,0]
+        UPDATE e SET name = 'c' => [1,b,0>1,c,0]
+        UPDATE x SET a = 2 => [-1,1,1,1 +1,2,1,1]
+        UPDATE x SET b = 2 => [-1,2,1,1 +1,2,2,1]
+        UPDATE x SET c = 2 => [1,2,2,1>1,2,2,2]
+        ALTER PUBLICATION p SET (publish = 'insert, update')
+        UPDATE t SET u = 7 WHERE k = 2; INSERT INTO t VALUES (-1, 1, 0); DELETE FROM x => [2,1,0>2,7,0 +-1,1,0]
+        TRUNCATE t",
+    );
+}
+
+#[test]
+fn each_transaction_has_the_publications_of_its_time() {
+    check(
+        "CREATE TABLE t (k INT, v INT); ALTER TABLE t REPLICA IDENTITY FULL",
+        "INSERT INTO t VALUES (1, 1)
+        CREATE PUBLICATION p FOR TABLE t WHERE (v > 5); INSERT INTO t VALUES (2, 6), (3, NULL) => [+2,6]
+        UPDATE t SET v = 7 - v => [-2,6 +1,6]
+        UPDATE t SET v = v + 1; INSERT INTO late VALUES (1) => [1,6>1,7]
+        DELETE FROM t => [-1,7]
+        ALTER PUBLICATION p SET TABLE late
+        INSERT INTO t VALUES (9, 9); DELETE FROM late => [-1]
+        DROP PUBLICATION p
+        INSERT INTO late VALUES (2)",
+    );
+}
+
+#[test]
+fn schema_changes_send_only_the_rows_that_they_change() {
+    check(
+        "CREATE PUBLICATION p FOR ALL TABLES",
+        "CREATE TABLE t AS SELECT 1 k, 1 v => [+1,1]
+        ALTER TABLE t ADD PRIMARY KEY (k)
+        INSERT INTO t VALUES (2, 2); TRUNCATE t, late; INSERT INTO t VALUES (3, 3) => [truncate late truncate t +3,3]
+        BEGIN; SAVEPOINT a; TRUNCATE t; ROLLBACK TO a; COMMIT
+        ALTER TABLE t ADD c INT DEFAULT 7
+        UPDATE t SET v = 4 => [3,3,7>3,4,7]
+        ALTER TABLE t DROP c
+        VACUUM FULL t
+        CREATE INDEX CONCURRENTLY ON t (v)
+        ALTER TABLE t SET (replication_factor = 1)
+        ALTER TABLE t SET (partitioning = 'auto')
+        INSERT INTO t VALUES (5, 5); ALTER TABLE t ALTER k TYPE BIGINT => [+5,5,_]
+        DELETE FROM t WHERE k = 5; ALTER TABLE t ALTER v TYPE INT USING v + 1 => [-5,5,_ 3,4,_>3,5,_]
+        ALTER TABLE t ALTER v TYPE TEXT USING v || 'x' => [3,_,_>3,5x,_]
+        ALTER TABLE t ADD s SERIAL => [3,5x,_,_>3,5x,_,1]
+        ALTER TABLE t ALTER k TYPE TEXT => [truncate t +3,5x,_,1]
+        DROP TABLE t
+        CREATE TABLE h (k INT, v INT); ALTER TABLE h REPLICA IDENTITY FULL
+        INSERT INTO h VALUES (1, 1), (1, 1), (1, 2) => [+1,1 +1,1 +1,2]
+        ALTER TABLE h ALTER v TYPE INT USING v * v => [-1,2 +1,4]
+        DELETE FROM h WHERE v = 1; ALTER TABLE h ADD PRIMARY KEY (k) => [-1,1 -1,1 -1,4 +1,4]
+        ALTER PUBLICATION p SET (publish = 'insert')
+        INSERT INTO h VALUES (2, 2); ALTER TABLE h ALTER k TYPE TEXT => [+2,2]",
+    );
+}
+
+#[test]
+fn restored_tables_and_key_value_calls_are_changes() {
+    with_table_of(plan(3), |scenario| async move {
+        let setup = "INSERT INTO late VALUES (1), (2); CREATE PUBLICATION p FOR ALL TABLES;
+            CREATE TABLE kv.n (partition_key TEXT, clustering_key TEXT, value TEXT, PRIMARY KEY (partition_key, clustering_key))";
+        let mut subscription = Subscription::after(&scenario, setup).await;
+        let coordinator = scenario.machines.all[1].door(0).unwrap().coordinator;
+        let (mut export, contents) = Export::begin(coordinator.shard()).await.unwrap();
+        let choice = TableChoice { name: "late".into(), new_name: Some("again".into()) };
+        let begun =
+            coordinator.restore_table(TableStep::Begin(contents.timestamp), &choice, &contents.catalog).await.unwrap();
+        while let Some(page) = export.next_page().await.unwrap() {
+            let (table, index) = (contents.parts[page.part].table, contents.parts[page.part].index);
+            if table == begun.table {
+                coordinator
+                    .restore(RestoreStep::Write { restore: begun.restore, table, index }, &page.rows)
+                    .await
+                    .unwrap();
+            }
+        }
+        assert_eq!(subscription.round().await, "");
+        coordinator.restore_table(TableStep::Finish(begun.restore), &choice, &contents.catalog).await.unwrap();
+        for (namespace, value) in [("n", Some(&b"v"[..])), ("n", None), (DEFAULT_NAMESPACE, Some(&b"w"[..]))] {
+            coordinator
+                .records()
+                .write(namespace, RecordKey { partition: b"a", clustering: b"b" }, value)
+                .await
+                .unwrap();
+        }
+        subscription.check_backlog("[+1 +2][+a,b,v][-a,b,v]").await;
+    });
+}
+
+/// An INSERT of constants asks for no epoch, so only the schema change can bring the clock of its leader up to date.
+#[test]
+fn a_write_commits_after_the_schema_change_that_it_follows() {
+    with_table_of(plan(5), |scenario| async move {
+        let setup = "CREATE TABLE t (k INT PRIMARY KEY) WITH (replication_factor = 1); CREATE PUBLICATION p";
+        let mut subscription = Subscription::after(&scenario, setup).await;
+        for (k, machine) in scenario.machines.all.iter().cycle().take(10).enumerate() {
+            subscription.run(["ALTER PUBLICATION p SET TABLE t", "TRUNCATE t"][k % 2]).await;
+            ask(&mut session(machine), &format!("INSERT INTO t VALUES ({k})")).await.unwrap();
+            assert_eq!(subscription.round().await, format!("{}[+{k}]", ["", "[truncate t]"][k % 2]));
+            subscription.run(["SELECT 1", "ALTER PUBLICATION p DROP TABLE t"][k % 2]).await;
+        }
+    });
+}
+
+#[test]
+fn a_position_without_history_is_refused() {
+    with_table_of(plan(3), |scenario| async move {
+        let (shard, mut session) = (shard(&scenario.machines.all[0]), session(&scenario.machines.all[0]));
+        let future = ChangeStream::open(&shard, Scope::Everything, Timestamp::END).await;
+        assert_eq!(future.err().unwrap().state(), SqlState::INVALID_PARAMETER_VALUE);
+        scenario.env.sleep(BALANCED).await;
+        shard.kv().catch_up().await.unwrap();
+        let snapshot = shard.begin_snapshot();
+        let mut stream = ChangeStream::open(&shard, Scope::Everything, snapshot.timestamp()).await.unwrap();
+        drop(snapshot);
+        for text in ["INSERT INTO late VALUES (1)", "DELETE FROM late", "VACUUM FULL"] {
+            ask(&mut session, text).await.unwrap();
+        }
+        for _ in 0..2 {
+            assert_eq!(stream.next().await.err().unwrap().state(), SqlState::SNAPSHOT_TOO_OLD);
+        }
+    });
+}
+
+#[test]
+fn the_cost_follows_the_changes_and_an_idle_stream_scans_nothing() {
+    for nodes in [1, 3] {
+        with_table_of(plan(nodes), |scenario| async move {
+            let setup = "CREATE TABLE small (k INT PRIMARY KEY, v INT); CREATE TABLE large (k INT PRIMARY KEY, v INT);
+                INSERT INTO small SELECT 10 * n, 0 FROM generate_series(1, 1000) n;
+                INSERT INTO large SELECT n, 0 FROM generate_series(1, 10000) n; CREATE PUBLICATION p FOR TABLE small, large";
+            let (mut subscription, mut costs) = (Subscription::after(&scenario, setup).await, Vec::new());
+            let steps = || shard(&scenario.machines.all[0]).router().traffic().change_steps.get();
+            subscription.run("VACUUM FULL").await;
+            subscription.round().await;
+            for table in ["small", "large"] {
+                let before = steps();
+                for part in 0..2 {
+                    subscription.run(&format!("UPDATE {table} SET v = 1 WHERE k % 20 = {part}0")).await;
+                    assert_eq!(subscription.round().await.matches('>').count(), 500);
+                }
+                costs.push(steps() - before);
+            }
+            println!("steps for 1,000 changes: {costs:?}");
+            assert!(costs[0] >= 1000 && costs[1] <= costs[0] * 5 / 4, "{costs:?}");
+            let before = steps();
+            for k in 0..10 {
+                subscription.run(&format!("INSERT INTO late VALUES ({k})")).await;
+                scenario.env.sleep(Duration::from_millis(300)).await;
+                assert_eq!(subscription.round().await, "");
+            }
+            assert_eq!(steps(), before);
+        });
+    }
+}
+
+#[test]
+fn a_transaction_may_be_larger_than_the_memory() {
+    const BUDGET: usize = 2 << 20;
+    const ROWS: i64 = 24_000;
+    with_table_of(Plan { adjust: |options| options.statements_bytes_max = BUDGET, ..plan(1) }, |scenario| async move {
+        let setup = "CREATE TABLE loads (k INT PRIMARY KEY, batch INT, v TEXT); CREATE PUBLICATION p FOR ALL TABLES";
+        let mut subscription = Subscription::after(&scenario, setup).await;
+        subscription.run("BEGIN; INSERT INTO loads VALUES (0, 0, repeat('long', 25000))").await;
+        for first in (1..=ROWS as u64).step_by(4000) {
+            copy(&mut subscription.session, first..first + 4000).await.unwrap();
+        }
+        subscription.run("COMMIT").await;
+        let (scratch, mut peak, mut rows) = (subscription.shard.scratch().clone(), 0, 0);
+        loop {
+            let mut next = subscription.stream.next();
+            let measured = std::future::poll_fn(|context| {
+                peak = scratch.budget().used().max(peak);
+                next.as_mut().poll(context)
+            });
+            match measured.await.unwrap() {
+                Event::Row { new: Some(new), .. } => {
+                    assert_eq!(new[0].as_integer(), Some(rows));
+                    assert!(rows > 0 || new[2] == Value::text("long".repeat(25_000)));
+                    rows += 1;
+                }
+                Event::Commit(_) => break,
+                _ => {}
+            }
+        }
+        let spilled = scratch.statistics().written_bytes;
+        println!("{peak} bytes of memory, {spilled} spilled");
+        assert!(rows == ROWS + 1 && peak < BUDGET / 2 && spilled > 2 * BUDGET as u64, "{rows} {peak} {spilled}");
+    });
+}
