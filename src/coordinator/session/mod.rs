@@ -16,6 +16,7 @@ pub mod prepared;
 mod progress;
 pub mod protocol;
 mod read;
+pub mod replication;
 mod retry;
 pub(crate) mod returned;
 mod run;
@@ -115,6 +116,7 @@ pub struct Session {
     begun_in_script: usize,
     /// See [`Entry::ends_script`].
     ends_script: bool,
+    replication: Option<Box<replication::ReplicationState>>,
 }
 
 impl Session {
@@ -141,6 +143,7 @@ impl Session {
             last_in_batch: false,
             begun_in_script: 0,
             ends_script: false,
+            replication: None,
             connection,
         }
     }

@@ -9,7 +9,7 @@
 
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
-    coordinator::{Coordinator, Lookahead, PointReads, Prepared, Principal, Reach, TlsInfo},
+    coordinator::{Coordinator, Lookahead, PointReads, Prepared, Principal, Reach, ReplicationCommands, TlsInfo},
     env::Keepalive,
     error::{Error, Result},
     server::{Tls, auth::Authenticator},
@@ -85,6 +85,14 @@ pub(super) trait Backend {
     fn secret(&self) -> i32;
     /// Says how the connection is encrypted.
     fn set_tls(&self, _tls: Option<TlsInfo>) {}
+    /// Makes this a replication connection, if its role may have one.
+    fn enable_replication(&mut self) -> Result<()> {
+        Err(Error::unsupported("a replication connection"))
+    }
+    /// `None` unless this is a replication connection.
+    fn replication(&mut self) -> Option<ReplicationCommands<'_>> {
+        None
+    }
     /// The TCP timers that its settings ask for.
     fn keepalive(&self) -> Keepalive {
         Keepalive::default()

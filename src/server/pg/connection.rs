@@ -382,6 +382,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Ok(())
     }
 
+    /// Sends and receives at once, until bytes have arrived or buffered output is all sent. The future may be dropped at any time.
+    /// It fails as soon as the node begins to stop.
+    pub async fn exchange(&mut self) -> Result<(), Failure> {
+        poll_fn(|context| {
+            let received = pin!(self.read(true, pending())).poll(context)?;
+            if self.output.is_empty() {
+                return received.map(Ok);
+            }
+            let sent = self.output.poll_flush(&mut self.stream, context).map_err(Failure::from);
+            // What has arrived must be handled first. A broken socket fails again.
+            if received.is_ready() { Poll::Ready(Ok(())) } else { sent }
+        })
+        .await
+    }
+
     /// Lets the session work. When that takes a while, a whole answer that is buffered is sent meanwhile (the answer of a
     /// pipelined statement thus waits at most [`HOLD_TIME`] for the next one, and still costs no write of its own when that is
     /// quick), and the client is watched: when it is gone the work is given up. Nothing of an earlier message may be

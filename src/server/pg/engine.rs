@@ -7,7 +7,8 @@ use super::backend::{Backend, Description, Fetch, Field, IdleLimit, Notice, Sess
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
     coordinator::{
-        self, Coordinator, Lookahead, Memory, Parsed, PointReads, Prepared, Principal, Reach, Script, Session,
+        self, Coordinator, Lookahead, Memory, Parsed, PointReads, Prepared, Principal, Reach, ReplicationCommands,
+        Script, Session,
     },
     env::Keepalive,
     error::{Error, Result},
@@ -113,6 +114,15 @@ impl Backend for Session {
 
     fn set_tls(&self, tls: Option<coordinator::TlsInfo>) {
         Session::set_tls(self, tls);
+    }
+
+    fn enable_replication(&mut self) -> Result<()> {
+        ReplicationCommands::enable(self)
+    }
+
+    #[inline]
+    fn replication(&mut self) -> Option<ReplicationCommands<'_>> {
+        ReplicationCommands::of(self)
     }
 
     fn keepalive(&self) -> Keepalive {

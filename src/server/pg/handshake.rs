@@ -33,7 +33,7 @@ where
     C: Sessions,
 {
     let (mut asked, mut tls) = (Vec::new(), None);
-    let Opening { negotiate, takes_long_key, unknown_options, startup } = loop {
+    let Opening { negotiate, takes_long_key, is_replication, unknown_options, startup } = loop {
         let first = loop {
             match connection.input.take_startup().map_err(Failure::Fatal)? {
                 Some(body) => break startup::first(body, &remote.name).map_err(Failure::Fatal)?,
@@ -72,7 +72,7 @@ where
     };
     // The login may have fetched a newer catalog.
     check_tls()?;
-    open(connection, sessions, &principal, startup, takes_long_key).map(Some).map_err(Failure::Fatal)
+    open(connection, sessions, &principal, startup, takes_long_key, is_replication).map(Some).map_err(Failure::Fatal)
 }
 
 fn tls_required(has_certificate: bool) -> Error {
@@ -119,6 +119,7 @@ fn open<S, C>(
     principal: &Principal,
     startup: Startup,
     takes_long_key: bool,
+    is_replication: bool,
 ) -> Result<Opened<C::Session>, Error>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -128,6 +129,9 @@ where
     let may_use_reserve = sessions.authentication().is_some_and(|(_, it)| it.access().is_administrator(principal));
     let admission = connection.shared.admit(may_use_reserve)?;
     let mut backend = sessions.open_session(principal, startup)?;
+    if is_replication {
+        backend.enable_replication()?;
+    }
     backend.set_tls(connection.stream.tls_info());
     let long_key = if takes_long_key { sessions.lengthen_cancel_key(&backend) } else { None };
     let key = long_key.unwrap_or_else(|| backend.secret().to_be_bytes().to_vec());

@@ -23,6 +23,7 @@ pub mod message;
 mod output;
 mod pipeline;
 mod point_reads;
+mod replication;
 pub(crate) mod routine;
 mod sasl;
 mod serve;

@@ -53,6 +53,11 @@ impl Output {
         self.bytes.len() >= FLUSH_BYTES
     }
 
+    /// Whether everything has been sent.
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
     /// Whether an answer or a notice is buffered that must not wait for the running statement.
     pub fn is_urgent(&self) -> bool {
         self.statuses & !IN_BLOCK != 0
@@ -271,6 +276,10 @@ impl Output {
             bytes.extend_from_slice(&(columns as u16).to_be_bytes());
             (0..columns).for_each(|_| bytes.extend_from_slice(&[0, u8::from(binary)]));
         });
+    }
+
+    pub fn copy_both_response(&mut self) {
+        self.message(b'W', |bytes| bytes.extend_from_slice(&[0; 3]));
     }
 
     pub fn copy_data(&mut self, data: &[u8]) -> Result<()> {

@@ -190,6 +190,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     }
 
     async fn run_script(&mut self, frame: &Frame) -> Result<(), Failure> {
+        if self.backend.replication().is_some() && Box::pin(super::replication::run_command(self, frame)).await? {
+            return Ok(());
+        }
         let text = message::query(self.connection.input.body(frame)?)?;
         self.backend.close_statement(""); // as PostgreSQL does; it makes room
         let _memory = self.backend.admit(text).await?;

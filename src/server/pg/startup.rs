@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
+    coordinator::no_physical_replication,
     error::{Error, Result},
 };
 
@@ -54,6 +55,8 @@ pub struct Opening {
     pub negotiate: Option<i32>,
     /// The client speaks protocol 3.2, in which a cancel key may have more than 4 bytes.
     pub takes_long_key: bool,
+    /// The client asked for `replication=database`.
+    pub is_replication: bool,
     pub unknown_options: Vec<String>,
     pub startup: Startup,
 }
@@ -107,6 +110,7 @@ fn opening(body: &[u8], minor: u16, remote: &str) -> Result<Opening> {
         negotiate: (minor > MINOR_VERSION || !given.protocol_options.is_empty())
             .then_some((3 << 16) | i32::from(minor.min(MINOR_VERSION))),
         takes_long_key: minor >= 2,
+        is_replication: given.is_replication,
         unknown_options: given.protocol_options,
         startup: Startup { user, database, parameters, remote: remote.to_string() },
     })
@@ -129,6 +133,7 @@ struct Given {
     options: Vec<(String, String)>,
     settings: Vec<(String, String)>,
     protocol_options: Vec<String>,
+    is_replication: bool,
 }
 
 impl Given {
@@ -138,7 +143,8 @@ impl Given {
             "database" => self.database = Some(value.to_string()),
             "options" => self.options.extend(command_line(value)?),
             "replication" if matches!(value, "false" | "off" | "no" | "0") => {}
-            "replication" => return Err(Error::unsupported("a replication connection")),
+            "replication" if value == "database" => self.is_replication = true,
+            "replication" => return Err(no_physical_replication()),
             _ if name.starts_with("_pq_.") => self.protocol_options.push(name.to_string()),
             _ => self.settings.push((name.to_string(), value.to_string())),
         }

@@ -67,6 +67,7 @@ pub struct SessionActivity {
     pub process_id: i32,
     client: Client,
     pub tls: Cell<Option<TlsInfo>>,
+    pub is_replication: Cell<bool>,
     started_micros: i64,
     database: Rc<Cell<DatabaseReport>>,
     /// `application_name`, and the version of the settings that it is from.
@@ -227,6 +228,7 @@ impl SessionActivity {
             tls_version: self.tls.get().map_or("", |tls| tls.version).into(),
             tls_cipher: tls_cipher.into(),
             tls_bits,
+            is_replication: self.is_replication.get(),
         }
     }
 }
@@ -256,6 +258,7 @@ impl Activity {
             process_id,
             client,
             tls: Cell::new(None),
+            is_replication: Cell::new(false),
             started_micros: env.wall_micros(),
             database,
             application: RefCell::default(),

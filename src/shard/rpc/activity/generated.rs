@@ -118,6 +118,8 @@ pub struct SessionReport {
     pub tls_cipher: ::prost::alloc::string::String,
     #[prost(int32, tag = "18")]
     pub tls_bits: i32,
+    #[prost(bool, tag = "19")]
+    pub is_replication: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatementReport {
