@@ -243,6 +243,11 @@ impl Binder<'_> {
             let second = types.get(clash).copied().unwrap_or(TEXT);
             return Err(no_common_type(self.source, place, first, second, span));
         };
+        // A modifier marks `int2vector` and `oidvector`, but they are types of their own, which a NULL beside them takes.
+        let is_null =
+            |expr: &Expr| matches!(expr, Expr::Literal { value: Value::Null, data_type } if is_unknown(*data_type));
+        let fits_all = |vector: &DataType| exprs.iter().all(|(expr, _)| data_type(expr) == *vector || is_null(expr));
+        let common = types.iter().copied().find(DataType::is_vector).filter(fits_all).unwrap_or(common);
         let converted: Result<Vec<Expr>> =
             exprs.into_iter().map(|(expr, span)| self.in_common_type(expr, common, span)).collect();
         Ok((converted?, common))
