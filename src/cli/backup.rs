@@ -5,20 +5,26 @@ use super::{
     door::{Door, show_warning},
     http,
     progress::{bytes, with_bar},
-    say, show, table,
+    say, show,
+    store::StoreFlags,
+    table,
 };
 use crate::{
     Error, Result,
-    base::{sqlstate::SqlState, system_time, text::Style},
-    config,
-    node::backup::{self, Made, logical},
+    base::{sqlstate::SqlState, system_time, text::Style, value::Value},
+    catalog::past::time_of,
+    node::backup::{
+        self, Made,
+        logical::{self, Saved, Source},
+        store::Store,
+    },
 };
 use clap::Args;
 use std::path::PathBuf;
 
 /// What `distdb backup --help` says first.
 pub const LONG_ABOUT: &str = "\
-Back up a running node or cluster into a directory on this machine, without stopping it.
+Back up a running node or cluster into a directory on this machine or into object storage, without stopping it.
 
 A backup has every transaction that was acknowledged before the command started, and no partial transaction. For a single node it \
 is a copy of the files, so the command must run on the node's machine. Pointed at any node of a cluster, it makes a logical backup: \
@@ -30,13 +36,18 @@ directory already has are verified and hard-linked, so any backup can be deleted
 the command warns and copies those files from the node. An interrupted backup ends in .partial and is never restored; the next \
 backup reuses its files.
 
-Keep the directory on another disk than the node's, and copy it to another machine with `rsync -aH` to preserve the links.";
+Keep the directory on another disk than the node's, and copy it to another machine with `rsync -aH` to preserve the links.
+
+With s3://BUCKET/PREFIX, or with a key, the backup is logical and shares its chunks with the others there. Object storage needs \
+AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.";
 
 const EXAMPLES: &str = "\
 Examples:
   distdb backup /mnt/backups
   distdb backup /mnt/backups --keep 7          keep only the newest 7 backups
+  distdb backup /mnt/backups --follow          go on saving the changes
   distdb backup /mnt/backups --http-port 18000
+  distdb backup s3://acme/distdb --keep 7 --key-file backup.key
   distdb backup /mnt/undo --as-of '2026-03-01 14:30:00+00'
 
 Then:
@@ -48,7 +59,7 @@ Then:
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Backup {
-    /// Directory that holds only backups of this node or cluster
+    /// Directory or s3://BUCKET/PREFIX that holds only backups of this node or cluster
     #[arg(value_name = "DIR")]
     place: PathBuf,
     /// After a successful backup, delete all but this many of the newest [default: keep all]
@@ -60,9 +71,13 @@ pub struct Backup {
     /// Leave out the rows of tables that cannot be read, and name these tables; implies --logical
     #[arg(long)]
     skip_unavailable: bool,
-    /// Save the data of a past time within `history-retention`, in UTC unless it has a zone; implies --logical
-    #[arg(long, value_name = "TIME", conflicts_with = "keep")]
+    /// Save the data of a past time within `history-retention`, such as -10m, or in UTC unless it has a zone; implies --logical
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "keep")]
     as_of: Option<String>,
+    #[command(flatten)]
+    changes: super::follow::FollowFlags,
+    #[command(flatten)]
+    store: StoreFlags,
     #[command(flatten)]
     door: Door,
 }
@@ -70,25 +85,32 @@ pub struct Backup {
 impl Backup {
     /// Copies, and says what came of it.
     pub fn run(self) -> Result<()> {
-        let as_of_micros = self.as_of.map(|time| system_time::parse(&time, &Style::default())).transpose()?;
+        let read_time = |time: String| time_of(&Value::text(time), &Style::default(), crate::env::wall_micros());
+        let as_of_micros = self.as_of.map(read_time).transpose()?;
         let address = self.door.address()?;
-        let place = config::expand_home(self.place)?;
+        let location = self.store.open(&self.place)?;
+        let (place, store) = (location.path(), location.store);
+        if location.backup.is_some() {
+            let message = format!("{} is itself a backup", place.display());
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("Name the place that it lies in."));
+        }
         let keep = self.keep.map(usize::from);
         // Only the members of a cluster list partitions there.
         let cluster = serde_json::from_str::<serde_json::Value>(&http::get(address, "/cluster")?.body);
         let options = logical::ExportOptions { skips_unavailable: self.skip_unavailable, as_of_micros };
         if self.logical
+            || self.changes.follow
+            || store.is_shared()
+            || logical::changes::is_followed(&store)?
             || options != logical::ExportOptions::default()
             || cluster.is_ok_and(|cluster| cluster.get("partitions").is_some())
         {
             let post = |path: &str, body: &[u8]| http::post_bytes(address, path, body.to_vec()).inspect(show_warning);
-            let made = with_bar("copying", |watch| logical::make_with(&place, keep, &options, &post, watch))?;
-            warn_of_damage(&made.damage);
-            made.incomplete_tables.iter().for_each(|table| complain(&say("warning", &incomplete(table))));
-            let skipped = if as_of_micros.is_some() { skipped_in_past } else { skipped };
-            logical::skipped_tables(&made.folder)?.iter().for_each(|table| complain(&say("warning", &skipped(table))));
-            show(&render_logical(&made, as_of_micros));
-            return Ok(());
+            if self.changes.follow {
+                return self.changes.run(&store, keep, &post);
+            }
+            return save_logical(&store, keep, &options, &post).map(drop);
         }
         let ask = Box::new(move |path: &str| http::post(address, path));
         let made = with_bar("copying", |watch| backup::make(&place, keep, ask, watch))?;
@@ -96,6 +118,22 @@ impl Backup {
         show(&render(&made));
         Ok(())
     }
+}
+
+/// Makes a logical backup, and reports it.
+pub(super) fn save_logical(
+    store: &Store,
+    keep: Option<usize>,
+    options: &logical::ExportOptions,
+    post: logical::Post<'_>,
+) -> Result<Saved> {
+    let (made, saved) = with_bar("copying", |watch| logical::make_in(store, keep, options, post, watch))?;
+    warn_of_damage(&made.damage);
+    made.incomplete_tables.iter().for_each(|table| complain(&say("warning", &incomplete(table))));
+    let skipped = if options.as_of_micros.is_some() { skipped_in_past } else { skipped };
+    saved.skipped().iter().for_each(|table| complain(&say("warning", &skipped(&table.name))));
+    show(&render_logical(&made, options.as_of_micros));
+    Ok(saved)
 }
 
 fn warn_of_damage(damage: &[Error]) {

@@ -13,6 +13,7 @@ mod demo;
 mod door;
 mod dump;
 mod endpoint;
+mod follow;
 mod http;
 mod import;
 mod inspect;
@@ -24,14 +25,17 @@ mod pg;
 mod progress;
 mod rebuild;
 mod recover;
+mod replicate;
 mod restore;
 mod router;
+pub mod s3;
 mod scrub;
 mod setting;
 mod sql;
 mod start;
 mod status;
 mod stop;
+mod store;
 mod stream;
 pub mod table;
 mod token;
@@ -86,6 +90,9 @@ enum Command {
     /// Print a database as SQL, with its modes, partitioning and records
     #[command(long_about = dump::LONG_ABOUT)]
     Dump(dump::Dump),
+    /// Copy a PostgreSQL or distdb database, and follow its changes
+    #[command(long_about = replicate::LONG_ABOUT)]
+    Replicate(replicate::Replicate),
     /// Show the health of a running node
     Status(status::Status),
     /// Back up a running node or cluster
@@ -137,6 +144,7 @@ pub fn main() -> ExitCode {
         },
         Command::Import(import) => import.run(),
         Command::Dump(dump) => dump.run(),
+        Command::Replicate(replicate) => replicate.run(),
         Command::Status(status) => status.run(),
         Command::Backup(backup) => on_io_backend(|| backup.run()),
         Command::Restore(restore) => on_io_backend(|| restore.run()),

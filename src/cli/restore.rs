@@ -1,4 +1,4 @@
-//! `distdb restore`: a backup becomes a node that can be started, fills an empty cluster, or gives one table back.
+//! `distdb restore`: a backup becomes a node that can be started, fills an empty cluster, or gives one table or database back.
 
 use super::{
     complain,
@@ -7,13 +7,17 @@ use super::{
     inspect::damaged,
     progress::{bytes, with_bar},
     say, show,
+    store::{Location, StoreFlags},
     table::printable,
 };
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
     config,
-    node::backup::{self, Restored, logical},
+    node::backup::{
+        self, Restored,
+        logical::{self, NodeCopy, Saved, Source},
+    },
 };
 use clap::Args;
 use std::path::{Path, PathBuf};
@@ -32,7 +36,10 @@ With --table, one table of either kind of backup goes into a cluster or node tha
 sequences, owner and grants. Types and functions that it needs are created if they are missing. Foreign keys to other tables come \
 back as NOT VALID. The command lists everything that differs from the backup. A single node's files are first copied to $TMPDIR.
 
-A restore never overwrites data: the target must be empty, or the table's name free.";
+With --database, one whole database goes into a cluster or node that is in use. Roles are matched by name, and missing ones are \
+created without login.
+
+A restore never overwrites data: the target must be empty, or the name of the table or database free.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -40,6 +47,9 @@ Examples:
   distdb restore /mnt/backups/backup-20261218-045012 --data-dir /srv/new     a specific one
   distdb restore /mnt/backups --http-port 18000                              into the cluster of that node
   distdb restore /mnt/backups --table orders --as orders_old                 one table, beside the current one
+  distdb restore /mnt/backups --database shop --as shop_old                  one database
+  distdb restore /mnt/backups --to '2026-03-01 14:30:00+00'                  a moment that `backup --follow` has saved
+  distdb restore s3://acme/distdb --key-file backup.key                      from object storage
 
 With --data-dir, the last line of the output is the command that starts the node.";
 
@@ -51,7 +61,7 @@ const CONNECTION_FLAGS: [&str; 8] =
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Restore {
-    /// Directory that was given to `distdb backup`, or one backup in it
+    /// Directory or s3://BUCKET/PREFIX that was given to `distdb backup`, or one backup in it
     #[arg(value_name = "DIR", required_unless_present = "discard")]
     from: Option<PathBuf>,
     /// New data directory [default: restore into a running cluster]
@@ -61,14 +71,22 @@ pub struct Restore {
     #[arg(long, value_name = "DIR", requires = "data_dir", conflicts_with_all = CONNECTION_FLAGS)]
     wal_dir: Option<String>,
     /// Restore only this table, into a cluster or node in use: TABLE, SCHEMA.TABLE or DATABASE.SCHEMA.TABLE
-    #[arg(long, value_name = "TABLE", conflicts_with_all = ["data_dir", "wal_dir", "discard"])]
+    #[arg(long, value_name = "TABLE", group = "part", conflicts_with_all = ["data_dir", "wal_dir", "discard"])]
     table: Option<String>,
-    /// New name of that table, also in another schema or database [default: its name in the backup]
-    #[arg(long = "as", value_name = "NAME", requires = "table", conflicts_with_all = ["data_dir", "wal_dir", "discard"])]
+    /// Restore only this database, into a cluster or node in use
+    #[arg(long, value_name = "NAME", group = "part", conflicts_with_all = ["data_dir", "wal_dir", "discard"])]
+    database: Option<String>,
+    /// New name of that database, or of that table, also in another schema or database [default: its name in the backup]
+    #[arg(long = "as", value_name = "NAME", requires = "part", conflicts_with_all = ["data_dir", "wal_dir", "discard"])]
     new_name: Option<String>,
+    /// Restore the state at this time from what `backup --follow` has saved, in UTC unless it has a zone [default: the latest]
+    #[arg(long, value_name = "TIME", conflicts_with = "discard")]
+    to: Option<String>,
     /// Restore nothing, but drop the hidden rows that an interrupted restore has left in a running cluster
     #[arg(long, conflicts_with_all = ["from", "data_dir", "wal_dir"])]
     discard: bool,
+    #[command(flatten)]
+    store: StoreFlags,
     #[command(flatten)]
     door: Door,
 }
@@ -76,61 +94,107 @@ pub struct Restore {
 impl Restore {
     /// Copies, and says what to do next.
     pub fn run(self) -> Result<()> {
-        let from = self.from.map(config::expand_home).transpose()?;
-        let (Some(from), Some(data_dir)) = (&from, self.data_dir) else {
-            let choice = self.table.map(|name| logical::TableChoice { name, new_name: self.new_name });
-            return into_cluster(from.as_deref(), choice, self.door);
+        let Some(from) = &self.from else {
+            return logical::discard(&connect(self.door)?)
+                .map(|()| show("the cluster has no unfinished restore now\n"));
         };
+        let location = self.store.open(from)?;
+        let (source, from) = (self.source(&location)?, location.path());
+        if self.data_dir.is_some() {
+            return self.into_folder(source.as_deref(), &from);
+        }
+        if source.is_none() && self.table.is_none() && self.database.is_none() {
+            let from = backup::choose(&from)?;
+            let message = format!("{} is a copy of a single node's files, and needs --data-dir", from.display());
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+                .with_hint("Restore it into a new data directory. That node can then grow into a cluster."));
+        }
+        let post = connect(self.door)?;
+        let source = match source {
+            Some(source) => source,
+            None => Box::new(with_bar("copying", |watch| NodeCopy::start(&backup::choose(&from)?, watch))?),
+        };
+        let choice = |name: String| logical::TableChoice { name, new_name: self.new_name };
+        match (self.table, self.database) {
+            (Some(name), _) => one_table(&*source, &choice(name), &post),
+            (_, Some(name)) => one_database(&*source, &choice(name), &post),
+            _ => whole_cluster(&*source, &post),
+        }
+    }
+
+    /// `None` for a copy of a single node's files.
+    fn source(&self, location: &Location) -> Result<Option<Box<dyn Source>>> {
+        if let Some(replay) = super::follow::replay(location, self.to.as_deref())? {
+            return Ok(Some(Box::new(replay)));
+        }
+        let saved = match &location.backup {
+            Some(name) => Saved::open(&location.store, name)?,
+            None if location.store.is_shared() => Saved::open(&location.store, &Saved::newest(&location.store)?)?,
+            None => match backup::choose(&location.path())? {
+                folder if logical::is_logical(&folder) => Saved::in_folder(&folder)?,
+                _ => return Ok(None),
+            },
+        };
+        Ok(Some(Box::new(saved)))
+    }
+
+    fn into_folder(self, source: Option<&dyn Source>, from: &Path) -> Result<()> {
         let own_logs = self.wal_dir.is_some();
-        let config = config::load_some([("data_dir", Some(data_dir)), ("wal_dir", self.wal_dir)])?;
+        let config = config::load_some([("data_dir", self.data_dir), ("wal_dir", self.wal_dir)])?;
         let (logs, data) = (config.wal_dir(), config.data_dir);
-        let restored = with_bar("restoring", |watch| backup::restore(from, &data, &logs, watch))?;
-        warn_of_skipped(&restored.from)?;
+        let restored = with_bar("restoring", |watch| match source {
+            Some(source) => logical::restore_to_folder(source, &data, &logs, watch),
+            None => backup::restore(from, &data, &logs, watch),
+        })?;
+        warn_of_skipped(source.iter().flat_map(|source| source.skipped()));
         show(&render(&restored, &data, own_logs.then_some(&logs)));
         Ok(())
     }
 }
 
-/// Without a backup, it discards an interrupted restore.
-fn into_cluster(from: Option<&Path>, choice: Option<logical::TableChoice>, door: Door) -> Result<()> {
-    let from = from.map(backup::choose).transpose()?;
-    if let Some(from) = from.as_ref().filter(|from| choice.is_none() && !logical::is_logical(from)) {
-        let message = format!("{} is a copy of a single node's files, and needs --data-dir", from.display());
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-            .with_hint("Restore it into a new data directory. That node can then grow into a cluster."));
-    }
+fn connect(door: Door) -> Result<impl Fn(&str, &[u8]) -> Result<serde_json::Value>> {
     let address = door.address()?;
     // Later requests wait for a node that does not answer.
     http::get(address, "/health")?;
-    let post = |path: &str, body: &[u8]| http::post_bytes(address, path, body.to_vec());
-    let Some(from) = from else {
-        return logical::discard(&post).map(|()| show("the cluster has no unfinished restore now\n"));
-    };
-    if let Some(choice) = choice {
-        let (done, rows) = with_bar("restoring", |watch| logical::restore_table(&from, &choice, &post, watch))?;
-        show(&format!("restored {} from {}: {rows} rows\n", printable(&done.name), from.display()));
-        done.notes.iter().flatten().for_each(|note| show(&format!("note: {}\n", printable(note))));
-        return Ok(());
-    }
-    damaged(&with_bar("verifying", |watch| logical::verify(&from, None, watch))?.damage)?;
-    let logical::Loaded { tables, rows, bytes: size } =
-        with_bar("restoring", |watch| logical::restore(&from, &post, watch))?;
-    show(&format!(
-        "restored {}: {tables} tables with {rows} rows, {} copied and verified\n",
-        from.display(),
-        bytes(size)
-    ));
-    warn_of_skipped(&from)
+    Ok(move |path: &str, body: &[u8]| http::post_bytes(address, path, body.to_vec()))
 }
 
-fn warn_of_skipped(from: &Path) -> Result<()> {
-    let skipped = if logical::is_logical(from) { logical::skipped_tables(from)? } else { Vec::new() };
+fn one_table(source: &dyn Source, choice: &logical::TableChoice, post: logical::Post<'_>) -> Result<()> {
+    let (done, rows) = with_bar("restoring", |watch| logical::restore_table_from(source, choice, post, watch))?;
+    show(&format!("restored {} from {}: {rows} rows\n", printable(&done.name), source.path().display()));
+    done.notes.iter().flatten().for_each(|note| show(&format!("note: {}\n", printable(note))));
+    Ok(())
+}
+
+fn one_database(source: &dyn Source, choice: &logical::TableChoice, post: logical::Post<'_>) -> Result<()> {
+    let (done, logical::Loaded { tables, rows, .. }) =
+        with_bar("restoring", |watch| logical::restore_database(source, choice, post, watch))?;
+    let (name, from) = (printable(&done.name), source.path());
+    show(&format!("restored database {name} from {}: {tables} tables with {rows} rows\n", from.display()));
+    done.notes.iter().flatten().for_each(|note| show(&format!("note: {}\n", printable(note))));
+    warn_of_skipped(source.skipped().into_iter().filter(|part| done.tables.contains(&part.table)));
+    Ok(())
+}
+
+fn whole_cluster(source: &dyn Source, post: logical::Post<'_>) -> Result<()> {
+    damaged(&with_bar("verifying", |watch| source.check(watch))?)?;
+    let logical::Loaded { tables, rows, bytes: size } =
+        with_bar("restoring", |watch| logical::restore_from(source, post, watch))?;
+    show(&format!(
+        "restored {}: {tables} tables with {rows} rows, {} copied and verified\n",
+        source.path().display(),
+        bytes(size)
+    ));
+    warn_of_skipped(source.skipped());
+    Ok(())
+}
+
+fn warn_of_skipped(skipped: impl IntoIterator<Item = logical::Part>) {
     for table in skipped {
-        let message = format!("{} is empty: it was unavailable when the backup was made", printable(&table));
+        let message = format!("{} is empty: it was unavailable when the backup was made", printable(&table.name));
         let hint = "Foreign keys to it are NOT VALID. `distdb restore --table` gets its rows from an earlier backup.";
         complain(&say("warning", &Error::new(SqlState::WARNING, message).with_hint(hint)));
     }
-    Ok(())
 }
 
 fn render(restored: &Restored, data: &Path, logs: Option<&PathBuf>) -> String {

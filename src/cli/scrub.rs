@@ -4,12 +4,16 @@ use super::{
     inspect::{Place, damaged},
     progress::{bytes, with_bar},
     show,
+    store::{Location, StoreFlags},
 };
 use crate::{
     Result,
     base::sqlstate::SqlState,
     node::{
-        backup::logical,
+        backup::{
+            logical::{self, Saved},
+            store::Store,
+        },
         inspect::{Folders, Scrubbed, scrub},
     },
 };
@@ -29,6 +33,7 @@ Examples:
   distdb scrub --data-dir /srv/distdb --max-rate 50               throttled, beside a busy node
   distdb scrub --data-dir /mnt/backups                            every backup there
   distdb scrub --data-dir /mnt/backups/backup-20261218-045012     one backup
+  distdb scrub --data-dir s3://acme/distdb --key-file backup.key  backups in object storage
 
 Exit status 1: a file is damaged or unreadable. Restore a damaged single node from a backup; in a cluster, replace the node.";
 
@@ -41,12 +46,17 @@ pub struct Scrub {
     /// Maximum read rate in MiB per second [default: unlimited]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..))]
     max_rate: Option<u32>,
+    #[command(flatten)]
+    store: StoreFlags,
 }
 
 impl Scrub {
     /// Reads, and says what was found.
     pub fn run(self) -> Result<()> {
         let (folders, rate) = (self.place.folders()?, self.max_rate.map(|rate| u64::from(rate) << 20));
+        if self.store.is_shared(&folders.data) {
+            return damaged(&check_store(&self.store.open(&folders.data)?, rate)?);
+        }
         let check = |folders: Folders| -> Result<_> {
             if logical::is_logical(&folders.data) {
                 let verified = with_bar("checking", |watch| logical::verify(&folders.data, rate, watch))?;
@@ -66,8 +76,41 @@ impl Scrub {
             show(&format!("{}\n", backup.data.display()));
             damage.extend(check(backup).unwrap_or_else(|error| vec![error]));
         }
+        damage.extend(check_changes(&Store::directory(&folders.data), rate)?);
         damaged(&damage)
     }
+}
+
+/// The damage in a bucket or an encrypted directory.
+fn check_store(location: &Location, rate: Option<u64>) -> Result<Vec<crate::Error>> {
+    let (store, mut damage) = (&location.store, Vec::new());
+    let names = match &location.backup {
+        Some(name) => vec![name.clone()],
+        None => Saved::newest(store).and_then(|_| Saved::names(store))?,
+    };
+    for name in names {
+        show(&format!("{}\n", store.path(&name).display()));
+        match with_bar("checking", |watch| Saved::open(store, &name)?.verify(rate, watch)) {
+            Ok(verified) => {
+                show(&render_logical(&verified));
+                damage.extend(verified.damage);
+            }
+            Err(error) => damage.push(error),
+        }
+    }
+    if location.backup.is_none() {
+        damage.extend(check_changes(store, rate)?);
+    }
+    Ok(damage)
+}
+
+/// The damage in what `distdb backup --follow` has saved.
+fn check_changes(store: &Store, rate: Option<u64>) -> Result<Vec<crate::Error>> {
+    let (files, damage) = logical::changes::verify(store, rate)?;
+    if files > 0 {
+        show(&format!("read {files} change files\n{}\n", summary(&damage)));
+    }
+    Ok(damage)
 }
 
 fn render_logical(verified: &logical::Verified) -> String {

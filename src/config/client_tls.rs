@@ -80,7 +80,7 @@ pub fn client_config(mode: SslMode, root: Option<&Path>) -> Result<ClientConfig>
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
-fn read_roots(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+pub(crate) fn read_roots(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let refused = |why: String| {
         invalid(format!("cannot use the root certificate {}: {why}", path.display())).with_hint(
             "Give a PEM file: the node's tls/server.crt, or the certificate of the authority that signed its own.",
@@ -94,7 +94,7 @@ fn read_roots(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 }
 
 /// Empty on a system without any; every certificate is then refused.
-fn system_roots() -> Vec<CertificateDer<'static>> {
+pub(crate) fn system_roots() -> Vec<CertificateDer<'static>> {
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     named.into_iter().chain(SYSTEM_ROOTS.map(PathBuf::from)).find_map(|path| read_roots(&path).ok()).unwrap_or_default()
 }

@@ -96,7 +96,7 @@ fn layers(
         parse::file(&name, &text, &mut values)?;
     }
     let mut notes = Vec::new();
-    let no_settings = ["DISTDB_CONFIG", PASSWORD, ENCODE_ALL];
+    let no_settings = ["DISTDB_CONFIG", "DISTDB_BACKUP_KEY", PASSWORD, ENCODE_ALL];
     for (name, text) in variables.iter().filter(|(name, _)| !no_settings.contains(&name.as_str())) {
         match SETTINGS.iter().find(|setting| variable(setting.key) == *name) {
             Some(Setting { key, .. }) => {

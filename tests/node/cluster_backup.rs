@@ -292,3 +292,34 @@ fn damaged_and_interrupted_backups_and_restores_change_nothing() {
     assert_answers(&target[0], &expected);
     write_after_restore(&target);
 }
+
+/// No request is made. `tests/changes/test_object_storage.py` tests those.
+#[test]
+fn the_variables_choose_the_endpoint_of_a_bucket() {
+    for (place, variables, expected) in [
+        ("b/p", "REGION=eu-west-3 DEFAULT_REGION=us-west-2", Some("https://b.s3.eu-west-3.amazonaws.com/")),
+        ("a.b", "DEFAULT_REGION=cn-north-1", Some("https://s3.cn-north-1.amazonaws.com.cn/a.b/")),
+        (
+            "b",
+            "REGION=us-east-1 USE_FIPS_ENDPOINT=true USE_DUALSTACK_ENDPOINT=true",
+            Some("https://b.s3-fips.dualstack.us-east-1.amazonaws.com/"),
+        ),
+        (
+            "b/p/",
+            "ENDPOINT_URL=http://one.test ENDPOINT_URL_S3=http://two.test:90/s3",
+            Some("http://two.test:90/s3/b/"),
+        ),
+        ("b", "ENDPOINT_URL=https://one.test S3_ADDRESSING_STYLE=virtual", Some("https://b.one.test/")),
+        ("b", "", None),
+        ("b", "REGION=one.test/", None),
+        ("b", "REGION=eu-west-3 ENDPOINT_URL=one.test:90", None),
+        ("b", "ENDPOINT_URL=https://id:secret@one.test", None),
+    ] {
+        let variable = |name: &str| {
+            let mut all = variables.split(' ').chain(["ACCESS_KEY_ID=id", "SECRET_ACCESS_KEY=secret"]);
+            all.find_map(|pair| Some(pair.strip_prefix(name.strip_prefix("AWS_")?)?.strip_prefix('=')?.to_owned()))
+        };
+        let settings = distdb::cli::s3::Settings::read(place, &variable).ok();
+        assert_eq!(settings.as_ref().map(|settings| settings.endpoint()), expected, "{variables}");
+    }
+}

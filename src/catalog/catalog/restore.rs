@@ -140,6 +140,7 @@ impl Catalog {
             staged.name = staged_name(restore, table.id);
             renumber_index_keyspaces(&mut staged, &new_ids).ok_or_else(|| no_keyspace(table))?;
             staged.multi.iter_mut().for_each(|options| options.salting = None);
+            super::expiry::pause(&mut staged);
             self.put_table(staged);
         }
         Ok(restore)
@@ -152,16 +153,39 @@ impl Catalog {
         for earlier in Vec::from_iter(self.staged_tables(None).filter(is_earlier)) {
             self.remove_table(earlier);
         }
-        let mut staged = Table { id: TableId(self.next_oid()), schema: NO_SCHEMA, ..table.clone() };
-        let new_ids = add_keyspaces(self, placed);
-        renumber_index_keyspaces(&mut staged, &new_ids).ok_or_else(|| no_keyspace(table))?;
+        let id = TableId(self.next_oid());
+        self.stage_tables(&[(table, id)], placed)
+    }
+
+    /// Issues consecutive oids that a backup has never used, and returns the first.
+    pub fn reserve_oids(&mut self, backup: &Catalog, count: usize) -> Result<u32> {
+        self.header.include_kind(&backup.header, super::IdKind::Oid);
+        let first = self.oids_end();
+        (0..count).for_each(|_| _ = self.next_oid());
+        self.header.check_room(self.overlay.id_slot).map(|()| first)
+    }
+
+    /// Stages tables of a backup beside the cluster's own, each under a new id, and returns the restore's name.
+    pub fn stage_tables(&mut self, tables: &[(&Table, TableId)], placed: Vec<Keyspace>) -> Result<StorageId> {
+        let (new_ids, restore) = (add_keyspaces(self, placed), self.storages_end());
+        tables.iter().try_for_each(|(table, id)| self.stage_beside(table, *id, restore, &new_ids)).map(|()| restore)
+    }
+
+    fn stage_beside(
+        &mut self,
+        table: &Table,
+        id: TableId,
+        restore: StorageId,
+        new_ids: &BTreeMap<KeyspaceId, KeyspaceId>,
+    ) -> Result<()> {
+        let mut staged = Table { id, schema: NO_SCHEMA, ..table.clone() };
+        renumber_index_keyspaces(&mut staged, new_ids).ok_or_else(|| no_keyspace(table))?;
         if let Some(keyspace) = new_ids.get(&table.keyspace) {
             staged.keyspace = *keyspace;
         } else if ![SQL_KEYSPACE, KEY_VALUE_KEYSPACE].contains(&table.keyspace) {
             return Err(no_keyspace(table));
         }
-        let restore = self.next_storage();
-        (staged.storage, staged.name) = (restore, staged_name(restore, table.id));
+        (staged.storage, staged.name) = (self.next_storage(), staged_name(restore, table.id));
         // Their oids are the backup's, and may be those of other objects here.
         (staged.checks, staged.foreign_keys, staged.referenced_by, staged.triggers) = Default::default();
         staged.recorded = Default::default();
@@ -176,8 +200,9 @@ impl Catalog {
         }
         staged.indexes.iter_mut().for_each(|index| index.zone_rules = None);
         staged.multi.iter_mut().for_each(|options| options.salting = None);
+        super::expiry::pause(&mut staged);
         self.put_table(staged);
-        Ok(restore)
+        Ok(())
     }
 
     /// Records a time for the staged multi-leader tables, so that a step which is repeated gives their records the same stamps.

@@ -202,8 +202,8 @@ impl Export {
     }
 
     /// Leaves out the parts of all other tables, before the first page. Pages then count only the remaining parts.
-    pub fn keep_only(&mut self, table: TableId) {
-        self.parts.retain(|part| part.table == table);
+    pub fn keep_only(&mut self, tables: &BTreeSet<TableId>) {
+        self.parts.retain(|part| tables.contains(&part.table));
     }
 
     /// The names of the multi-leader tables that were read without enough replicas to be sure of every acknowledged write.
@@ -367,7 +367,7 @@ async fn prepare_for_restore(shard: &Shard, catalog: &mut Catalog, past: Option<
 }
 
 /// Multi-leader tables come first, which keeps them close to the snapshot. Their replicas build indexes from the rows.
-fn parts_of(catalog: &Catalog) -> Vec<Part> {
+pub fn parts_of(catalog: &Catalog) -> Vec<Part> {
     let mut tables: Vec<&Arc<Table>> = catalog.tables_to_back_up().collect();
     cold_sort::by_key(&mut tables, |table| !table.is_multi());
     let mut parts = Vec::new();

@@ -6,12 +6,14 @@
 //! | `merge.rs` | puts the rows of all tablets in key order, so that a backup does not depend on where they lie |
 //! | `restore.rs` | stages a backup's tables, fills them, and publishes them |
 //! | `table/` | restores one table beside those of a cluster in use |
+//! | `database/` | restores one database in the same way |
 //! | `unavailable.rs` | finds the tables that a backup has to skip |
 //! | `leaders.rs` | what leader-follower tablets need, since a failover may lose acknowledged writes |
 //!
 //! Rows travel as a sequence of keys and values, each behind its length. The keys of tables and indexes lack their prefix, which
 //! names a storage and a bucket of the cluster that they came from.
 
+mod database;
 mod export;
 mod leaders;
 mod merge;
@@ -19,7 +21,9 @@ mod restore;
 mod table;
 mod unavailable;
 
-pub use export::{Contents, Export, ExportOptions, ExportPage, Part};
+pub(super) use database::run as restore_database;
+pub use database::{DatabaseRestore, DatabaseStep, OidTranslation};
+pub use export::{Contents, Export, ExportOptions, ExportPage, Part, parts_of};
 pub(super) use restore::run as restore;
 pub use restore::{RestoreStep, decode_catalog};
 pub(super) use table::run as restore_table;

@@ -5,6 +5,7 @@ use super::{
     files::{Copier, Segment, Tree},
     hold::{Core, Moment},
     logical,
+    store::{CHANGES, Store},
 };
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
@@ -119,7 +120,8 @@ fn keeping(env: &Env, hold: &str, ask: Rc<RefCell<Ask>>, mut watch: Watch) -> Bo
 pub(super) fn check_place(place: &Path) -> Result<()> {
     let names = env::folder::names(place);
     let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", place.display()), error))?;
-    let ours = |name: &String| name.starts_with(PREFIX) || [lock::FILE_NAME, "lost+found"].contains(&name.as_str());
+    let ours =
+        |name: &String| name.starts_with(PREFIX) || [lock::FILE_NAME, CHANGES, "lost+found"].contains(&name.as_str());
     match names.unwrap_or_default().into_iter().find(|name| !ours(name)) {
         None => Ok(()),
         Some(strange) => {
@@ -180,35 +182,42 @@ fn log_bytes(core: &Core) -> u64 {
 /// The time, and a number where two are of the same second. Names are in the order in which backups were made, also where the
 /// clock was set back meanwhile.
 pub(super) fn name_of(taken_at: u64, place: &Path) -> Result<String> {
-    let time = i64::try_from(taken_at).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
-    let time = time.ok_or_else(|| Error::internal("the node's clock is out of range"))?.naive_utc();
     let names = env::folder::names(place).ok().flatten().unwrap_or_default();
-    let last = names.iter().filter_map(|name| time_in(name)).max();
-    let time = last
-        .filter(|last| *last > time)
-        .and_then(|last| last.checked_add_signed(TimeDelta::seconds(1)))
-        .unwrap_or(time);
-    let name = format!("{PREFIX}{}", time.format(TIME));
+    let name = timed_name(taken_at, &names)?;
     let is_free = |name: &String| !names.iter().any(|other| other.trim_end_matches(PARTIAL) == name);
     let numbered = (2..100).map(|number| format!("{name}-{number:02}"));
     let free = std::iter::once(name.clone()).chain(numbered).find(is_free);
     free.ok_or_else(|| Error::internal("too many backups within a second"))
 }
 
+/// The beginning of a name, with a time that is not before that of any other name.
+pub(super) fn timed_name(taken_at: u64, names: &[String]) -> Result<String> {
+    let time = i64::try_from(taken_at).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
+    let time = time.ok_or_else(|| Error::internal("the node's clock is out of range"))?.naive_utc();
+    let last = names.iter().filter_map(|name| time_in(name)).max();
+    let time = last
+        .filter(|last| *last > time)
+        .and_then(|last| last.checked_add_signed(TimeDelta::seconds(1)))
+        .unwrap_or(time);
+    Ok(format!("{PREFIX}{}", time.format(TIME)))
+}
+
 /// Fails if a backup of a past time would become the last one in place of a backup with later data.
-pub(super) fn check_none_later(place: &Path, taken_at: u64) -> Result<()> {
-    let seconds = |folder: &Path| u64::try_from(time_in(folder.file_name()?.to_str()?)?.and_utc().timestamp()).ok();
-    let Some(later) = backups(place, true)?.into_iter().find(|folder| seconds(folder) > Some(taken_at)) else {
+pub(super) fn check_none_later(store: &Store, taken_at: u64) -> Result<()> {
+    let seconds = |name: &str| u64::try_from(time_in(name)?.and_utc().timestamp()).ok();
+    let Some(later) =
+        store.list("")?.into_iter().rfind(|name| !name.ends_with(PARTIAL) && seconds(name) > Some(taken_at))
+    else {
         return Ok(());
     };
-    let message = format!("{} is a backup of a later time", later.display());
+    let message = format!("{} is a backup of a later time", store.path(&later).display());
     Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .with_detail("A restore takes the backup that was made last, and would miss the later data.")
         .with_hint("Give the backup of a past time a directory of its own."))
 }
 
 /// The time in a backup's name.
-fn time_in(name: &str) -> Option<NaiveDateTime> {
+pub(super) fn time_in(name: &str) -> Option<NaiveDateTime> {
     let time = name.strip_prefix(PREFIX)?.get(..TIME_BYTES)?;
     NaiveDateTime::parse_from_str(time, TIME).ok()
 }

@@ -28,6 +28,8 @@ pub mod hold;
 pub mod logical;
 mod make;
 mod restore;
+#[doc(hidden)]
+pub mod store;
 
 pub use hold::Holds;
 pub use make::{Made, make};

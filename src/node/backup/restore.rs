@@ -31,14 +31,21 @@ pub struct Restored {
 /// be started only when all is there; if something fails, the folders are as they were.
 pub fn restore(from: &Path, data: &Path, logs: &Path, watch: Watch) -> Result<Restored> {
     let from = choose(from)?;
+    if logical::is_logical(&from) {
+        return logical::restore_to_folder(&logical::Saved::in_folder(&from)?, data, logs, watch);
+    }
+    let (to_data, to_logs) = (data.to_path_buf(), logs.to_path_buf());
+    fill_empty(data, logs, || {
+        env::glommio::block_on(move |env| async move { copy(&env, from, &to_data, &to_logs, watch).await })
+    })
+}
+
+/// Fills folders that must be empty, and empties them again after a failure.
+pub(super) fn fill_empty(data: &Path, logs: &Path, fill: impl FnOnce() -> Result<Restored>) -> Result<Restored> {
     for (folder, flag) in [(data, "--data-dir"), (logs, "--wal-dir")] {
         refuse_used(folder, flag)?;
     }
-    let (to_data, to_logs) = (data.to_path_buf(), logs.to_path_buf());
-    let restored = match logical::is_logical(&from) {
-        true => logical::restore_to_folder(&from, data, logs, watch),
-        false => env::glommio::block_on(move |env| async move { copy(&env, from, &to_data, &to_logs, watch).await }),
-    };
+    let restored = fill();
     if restored.is_err() {
         // They were empty. Should something stay, the next try names it.
         let _ = (env::folder::clear(logs), env::folder::clear(data));
@@ -56,7 +63,7 @@ pub fn choose(from: &Path) -> Result<PathBuf> {
     backups(from, true)?.into_iter().next().ok_or_else(|| no_backup(from))
 }
 
-fn no_backup(from: &Path) -> Error {
+pub(super) fn no_backup(from: &Path) -> Error {
     let message = format!("there is no complete backup in {}", from.display());
     let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
     error.with_hint("Give the directory that `distdb backup` was given. An interrupted backup cannot be restored.")

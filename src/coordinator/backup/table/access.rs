@@ -1,13 +1,13 @@
-//! Copies the owner, the grants and the comments of a restored object. Roles are matched by name, and never created.
+//! Copies the owner, the grants and the comments of a restored object. Roles are matched by name.
 
 use super::{names::in_sql, objects::Importer};
 use crate::{
     base::ids::RoleId,
-    catalog::{Acl, Address, Grant, key_constraint_oid},
+    catalog::{Acl, Address, Grant, Object, key_constraint_oid},
 };
 
 /// The target's role with the name of one of the backup.
-pub(super) fn role(import: &Importer<'_>, id: RoleId) -> Option<RoleId> {
+pub fn role(import: &Importer<'_>, id: RoleId) -> Option<RoleId> {
     if [RoleId::PUBLIC, RoleId::ADMINISTRATOR].contains(&id) {
         return Some(id);
     }
@@ -15,9 +15,22 @@ pub(super) fn role(import: &Importer<'_>, id: RoleId) -> Option<RoleId> {
 }
 
 /// Does so for an object that the restore has created.
-pub(super) fn copy(import: &mut Importer<'_>, old: u32, new: u32) {
+pub fn copy(import: &mut Importer<'_>, old: u32, new: u32) {
     let backup = import.backup;
     let Some((from, to)) = backup.object(old).zip(import.target.object(new)) else { return };
+    copy_grants(import, from, to);
+    let parts = backup.parts_of(old).into_iter().filter_map(|part| Some((part.oid, *import.oids.get(&part.oid)?)));
+    let parts = parts.flat_map(|(old, new)| [(old, new), (key_constraint_oid(old), key_constraint_oid(new))]);
+    for (old, oid) in parts.chain([(old, new)]) {
+        for on in backup.commented(old) {
+            import.target.set_comment(Address { oid, ..on }, backup.comment(on).map(str::to_owned));
+        }
+    }
+}
+
+/// Copies only the owner and the grants.
+pub fn copy_grants(import: &mut Importer<'_>, from: Object, to: Object) {
+    let (backup, new) = (import.backup, to.oid());
     let name_of = |id: RoleId| backup.roles().get(id).map_or("PUBLIC", |role| role.name.as_str());
     let (object, old_owner) = (in_sql(import.target, new), backup.owner(from));
     let owner = role(import, old_owner).unwrap_or_else(|| {
@@ -47,14 +60,6 @@ pub(super) fn copy(import: &mut Importer<'_>, old: u32, new: u32) {
         match column {
             Some(column) => import.target.set_column_acls(to, [(column, acl)]),
             None => import.target.set_acl(to, acl),
-        }
-    }
-    let parts = backup.parts_of(old).into_iter().filter_map(|part| Some((part.oid, *import.oids.get(&part.oid)?)));
-    let parts = parts.flat_map(|(old, new)| [(old, new), (key_constraint_oid(old), key_constraint_oid(new))]);
-    let oids = std::collections::BTreeMap::from_iter(parts.chain([(old, new)]));
-    for (on, text) in backup.comments() {
-        if let Some(&oid) = oids.get(&on.oid) {
-            import.target.set_comment(Address { oid, ..on }, Some(text.to_owned()));
         }
     }
 }

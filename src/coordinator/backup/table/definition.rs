@@ -9,10 +9,10 @@ use super::{
     objects::Importer,
 };
 use crate::{
-    base::ids::{ColumnId, StorageId, TableId},
+    base::ids::{ColumnId, SchemaId, StorageId, TableId},
     catalog::{
         Catalog, ForeignKey, IndexState, OwnedBy, Relation, ReplicationMode, Sequence, StoredSql, Table, TableKind,
-        TableStatistics, text_search,
+        TableStatistics, Trigger, expiry, publication::ReplicaIdentity, text_search,
     },
     error::{Error, Result},
     sql::{
@@ -39,21 +39,15 @@ pub(super) fn publish(
         return Err(Error::unsupported("restoring a table into a database with another locale")
             .with_hint("Restore it into a database that has the locale of its own, and copy the rows from there."));
     }
-    let (id, keyspace, storage, multi) = (staged.id, staged.keyspace, staged.storage, staged.multi.clone());
-    let version = staged.version.saturating_add(1);
-    let mut table = Table { id, schema: schema.id, name, keyspace, storage, version, multi, ..saved.clone() };
-    table.indexes.iter_mut().for_each(|index| index.keyspace = staged.own_keyspace_of(index.id));
-    let needs_sql = table.needs_application_sql() || table.has_index_keyspaces();
-    if target.is_namespace(&table) && !backup.is_namespace(saved) && needs_sql {
-        return Err(Error::unsupported(format_args!("making table \"{}\" a key-value namespace", table.name))
-            .with_hint("The key-value calls know no constraints or triggers. Choose another schema."));
-    }
+    let (id, keyspace, storage) = (staged.id, staged.keyspace, staged.storage);
+    let mut table = placed((backup, saved), (target, &staged), schema.id, name)?;
     let import = &mut Importer::new(backup, target, schema.database);
     import.oids.insert(saved.id.0, id.0);
     let sequences = name_relations(import, saved, &mut table);
     translate_columns(import, &mut table)?;
     follow_text_search(import, saved, &mut table);
     translate_indexes(import, &mut table)?;
+    leave_out_recorded(import, &mut table);
     translate_checks_and_triggers(import, &mut table)?;
     translate_policies(import, &mut table)?;
     (table.foreign_keys, table.referenced_by) = (Vec::new(), Vec::new());
@@ -61,16 +55,43 @@ pub(super) fn publish(
     saved.foreign_keys.iter().for_each(|key| add_foreign_key(import, saved, id, key));
     [(saved.id.0, id.0)].into_iter().chain(sequences).for_each(|(old, new)| access::copy(import, old, new));
     note_dependents(import, saved);
-    let notes = Some(std::mem::take(&mut import.notes));
+    let mut notes = std::mem::take(&mut import.notes);
 
     if let Some(statistics) = backup.statistics(saved) {
         let version = target.version() + 1;
         target.put_statistics(TableStatistics { table: id, storage, version, ..TableStatistics::clone(statistics) });
     }
+    if saved.expiry.is_some() {
+        notes.push(paused_note(target, id));
+    }
     if target.keyspace(keyspace).is_some_and(|it| it.replication.mode == ReplicationMode::Leader) {
         target.add_divergent_ops(schema.database);
     }
-    Ok(TableRestore { restore, table: saved.id, name: names::qualified(target, id.0), notes })
+    Ok(TableRestore { restore, table: saved.id, name: names::qualified(target, id.0), notes: Some(notes) })
+}
+
+pub fn paused_note(target: &Catalog, table: TableId) -> String {
+    format!("rows do not expire until: ALTER TABLE {} RESET (ttl_paused)", in_sql(target, table.0))
+}
+
+/// The backup's descriptor with the id and the rows of the staged table. Expiry is paused, or it would delete the rows at once.
+pub fn placed(
+    (backup, saved): (&Catalog, &Table),
+    (target, staged): (&Catalog, &Table),
+    schema: SchemaId,
+    name: String,
+) -> Result<Table> {
+    let (id, keyspace, storage, multi) = (staged.id, staged.keyspace, staged.storage, staged.multi.clone());
+    let version = staged.version.saturating_add(1);
+    let mut table = Table { id, schema, name, keyspace, storage, version, multi, ..saved.clone() };
+    table.indexes.iter_mut().for_each(|index| index.keyspace = staged.own_keyspace_of(index.id));
+    let needs_sql = table.needs_application_sql() || table.has_index_keyspaces();
+    if target.is_namespace(&table) && !backup.is_namespace(saved) && needs_sql {
+        return Err(Error::unsupported(format_args!("making table \"{}\" a key-value namespace", table.name))
+            .with_hint("The key-value calls know no constraints or triggers. Choose another schema."));
+    }
+    expiry::pause(&mut table);
+    Ok(table)
 }
 
 /// Gives the indexes their oids and free names, and creates the sequences that the table owns. Returns the old and new oids of these.
@@ -103,7 +124,7 @@ fn name_relations(import: &mut Importer<'_>, saved: &Table, table: &mut Table) -
     oids
 }
 
-fn translate_columns(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
+pub fn translate_columns(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
     for column in table.columns.iter_mut().filter(|column| !column.dropped) {
         import.data_type(&mut column.data_type, &mut column.domain)?;
         column.default.iter_mut().chain(&mut column.generated).try_for_each(|sql| import.sql(sql))?;
@@ -146,7 +167,11 @@ fn follow_text_search(import: &Importer<'_>, saved: &Table, table: &mut Table) {
     }
 }
 
-fn translate_indexes(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
+pub fn translate_indexes(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
+    if let ReplicaIdentity::Index(old) = table.replica_identity {
+        table.replica_identity =
+            import.oids.get(&old).map_or(ReplicaIdentity::Nothing, |new| ReplicaIdentity::Index(*new));
+    }
     for index in &mut table.indexes {
         for expression in &mut index.expressions {
             import.sql(&mut expression.sql)?;
@@ -175,13 +200,16 @@ fn translate_indexes(import: &mut Importer<'_>, table: &mut Table) -> Result<()>
     Ok(())
 }
 
-fn translate_checks_and_triggers(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
+fn leave_out_recorded(import: &mut Importer<'_>, table: &mut Table) {
     let keys = std::mem::take(&mut table.recorded.foreign_keys).into_iter().map(|it| ("foreign key", it.name));
     let statistics =
         std::mem::take(&mut table.recorded.statistics).into_iter().map(|it| ("statistics object", it.name));
     import.notes.extend(
         keys.chain(statistics).map(|(kind, name)| format!("{kind} {} has no effect, and is left out", quote(&name))),
     );
+}
+
+pub fn translate_checks_and_triggers(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
     for check in table.checks.iter_mut().chain(&mut table.recorded.checks) {
         check.oid = import.allocate(check.oid);
         import.sql(&mut check.expression)?;
@@ -190,7 +218,11 @@ fn translate_checks_and_triggers(import: &mut Importer<'_>, table: &mut Table) -
             note_not_valid(import, table.id, "constraint", &check.name);
         }
     }
-    for trigger in &mut table.triggers {
+    translate_triggers(import, &mut table.triggers)
+}
+
+pub fn translate_triggers(import: &mut Importer<'_>, triggers: &mut [Trigger]) -> Result<()> {
+    for trigger in triggers {
         (trigger.oid, trigger.function) = (import.allocate(trigger.oid), import.oid(trigger.function)?);
         trigger.condition.iter_mut().try_for_each(|sql| import.sql(sql))?;
     }
@@ -198,7 +230,7 @@ fn translate_checks_and_triggers(import: &mut Importer<'_>, table: &mut Table) -
 }
 
 /// A role that the target lacks is left out of a policy, and so is a policy without any other.
-fn translate_policies(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
+pub fn translate_policies(import: &mut Importer<'_>, table: &mut Table) -> Result<()> {
     for policy in &mut table.row_security.policies {
         let present = Vec::from_iter(policy.roles.iter().filter_map(|role| access::role(import, *role)));
         if present.len() < policy.roles.len() {

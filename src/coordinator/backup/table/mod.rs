@@ -10,10 +10,10 @@
 //! | `objects.rs` | translates oids, and finds or creates the types, sequences and functions behind them |
 //! | `access.rs` | owners, grants and comments |
 
-mod access;
-mod definition;
+pub(super) mod access;
+pub(super) mod definition;
 mod names;
-mod objects;
+pub(super) mod objects;
 
 use super::restore::{LOCK_TIMEOUT, decode_catalog, prepare_target, require_features};
 use crate::{
@@ -93,15 +93,29 @@ async fn begin(core: &Core, backup: &Catalog, choice: &TableChoice, timestamp: T
 }
 
 async fn finish(core: &Core, backup: &Catalog, choice: &TableChoice, restore: StorageId) -> Result<TableRestore> {
-    let (kv, seen) = (core.shard.kv(), core.shard.catalog());
+    let seen = core.shard.catalog();
     if let Some(done) = seen.table_of_storage(restore).filter(|_| seen.has_finished(restore)) {
         let (table, name) = (names::find(backup, &choice.name)?.id, names::qualified(&seen, done.id.0));
         return Ok(TableRestore { restore, table, name, notes: None });
     }
-    // The staged table and the parents of its foreign keys get new versions, so their writers are locked out.
-    let mut trial = Catalog::clone(&seen);
-    definition::publish(backup, &mut trial, choice, restore)?;
-    let (locked, mut transaction) = (changed_tables(&seen, &trial), Transaction::begin(kv));
+    let published =
+        commit(core, &seen, &|target: &mut Catalog| definition::publish(backup, target, choice, restore), restore)
+            .await?;
+    tracing::info!(%restore, table = published.name, "a table is restored");
+    Ok(published)
+}
+
+/// Commits the change of the catalog that publishes the staged tables of a restore. `seen` still has them.
+pub(super) async fn commit<T>(
+    core: &Core,
+    seen: &Catalog,
+    publish: &dyn Fn(&mut Catalog) -> Result<T>,
+    restore: StorageId,
+) -> Result<T> {
+    // The staged tables and the parents of their foreign keys get new versions, so their writers are locked out.
+    let (kv, mut trial) = (core.shard.kv(), seen.clone());
+    publish(&mut trial)?;
+    let (locked, mut transaction) = (changed_tables(seen, &trial), Transaction::begin(kv));
     transaction.begin_statement();
     for table in &locked {
         transaction.lock_table(*table, LOCK_TIMEOUT, pending()).await?;
@@ -109,17 +123,17 @@ async fn finish(core: &Core, backup: &Catalog, choice: &TableChoice, restore: St
     transaction.lock_catalog(LOCK_TIMEOUT, pending()).await?;
     let again = || Error::new(SqlState::SERIALIZATION_FAILURE, "the catalog has changed during the last step");
     let before = transaction.catalog();
-    if before.has_finished(restore) || before.tablets() != seen.tablets() {
+    if before.table_of_storage(restore).is_none() || before.has_finished(restore) || before.tablets() != seen.tablets()
+    {
         return Err(again());
     }
-    let published = definition::publish(backup, transaction.catalog_mut()?, choice, restore)?;
+    let published = publish(transaction.catalog_mut()?)?;
     if !changed_tables(&before, &transaction.catalog()).is_subset(&locked) {
         return Err(again());
     }
     // The other nodes must be past the clock floor before they make row ids.
     kv.control().share_clock().await;
     transaction.commit().await?;
-    tracing::info!(%restore, table = published.name, "a table is restored");
     Ok(published)
 }
 

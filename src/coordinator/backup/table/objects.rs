@@ -24,8 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The longest chain of objects that need each other.
 const DEPTH_MAX: usize = 32;
 
-/// The translation of one table.
-pub(super) struct Importer<'c> {
+/// The translation of one table or database.
+pub struct Importer<'c> {
     pub backup: &'c Catalog,
     pub target: &'c mut Catalog,
     /// The target's database that gets the table.
@@ -35,17 +35,25 @@ pub(super) struct Importer<'c> {
     pub changed_routines: BTreeSet<u32>,
     pub notes: Vec<String>,
     depth: usize,
+    /// `oids` has had all objects from the start, so none is looked for or allocated.
+    is_numbered: bool,
 }
 
 impl<'c> Importer<'c> {
     pub fn new(backup: &'c Catalog, target: &'c mut Catalog, database: DatabaseId) -> Importer<'c> {
         let (oids, changed_routines, notes) = Default::default();
-        Importer { backup, target, database, oids, changed_routines, notes, depth: 0 }
+        Importer { backup, target, database, oids, changed_routines, notes, depth: 0, is_numbered: false }
+    }
+
+    /// For a whole database, whose objects have reserved oids.
+    pub fn numbered(self, oids: BTreeMap<u32, u32>) -> Importer<'c> {
+        Importer { oids, is_numbered: true, ..self }
     }
 
     /// Allocates the oid of something that the restore creates.
     pub fn allocate(&mut self, old: u32) -> u32 {
-        let new = self.target.next_oid();
+        let reserved = self.oids.get(&old).copied().filter(|_| self.is_numbered);
+        let new = reserved.unwrap_or_else(|| self.target.next_oid());
         self.oids.insert(old, new);
         new
     }
@@ -63,6 +71,9 @@ impl<'c> Importer<'c> {
         }
         if element != old {
             return self.oid(element).map(user_array_oid);
+        }
+        if self.is_numbered {
+            return Ok(old);
         }
         if self.depth == DEPTH_MAX {
             let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the table's types and functions nest too deeply");
@@ -201,6 +212,11 @@ impl<'c> Importer<'c> {
         if is_taken(self.target, schema, &saved.name) {
             return Err(self.differs(saved.oid, "It is no type there."));
         }
+        self.create_type(saved, schema).map(|oid| self.created("type", saved.oid, oid))
+    }
+
+    /// Adds a type whose name is free, and returns its oid.
+    pub fn create_type(&mut self, saved: &UserType, schema: SchemaId) -> Result<u32> {
         let (oid, mut definition) = (self.allocate(saved.oid), saved.definition.clone());
         match &mut definition {
             TypeDefinition::Enum(labels) => labels.iter_mut().for_each(|label| label.oid = self.allocate(label.oid)),
@@ -215,7 +231,7 @@ impl<'c> Importer<'c> {
             }
         }
         self.target.put_type(UserType { oid, schema, name: saved.name.clone(), definition });
-        Ok(self.created("type", saved.oid, oid))
+        Ok(oid)
     }
 
     /// Fails unless the values of the backup's type are valid in the target's, and mean the same.
@@ -255,11 +271,17 @@ impl<'c> Importer<'c> {
         Ok(self.created("sequence", saved.oid, oid))
     }
 
-    fn routine(&mut self, saved: &Routine, schema: SchemaId) -> Result<u32> {
+    /// A routine with the target's types in its signature.
+    pub fn with_signature(&mut self, saved: &Routine, schema: SchemaId) -> Result<Routine> {
         let mut routine = Routine { schema, ..saved.clone() };
         for declared in routine.parameters.iter_mut().map(|it| &mut it.declared).chain([&mut routine.result]) {
             self.data_type(&mut declared.data_type, &mut declared.domain)?;
         }
+        Ok(routine)
+    }
+
+    fn routine(&mut self, saved: &Routine, schema: SchemaId) -> Result<u32> {
+        let routine = self.with_signature(saved, schema)?;
         let signature = routine.signature();
         let present = self.target.routines_named(schema, &saved.name).find(|it| it.signature() == signature).cloned();
         if let Some(present) = present {
@@ -279,12 +301,17 @@ impl<'c> Importer<'c> {
             // It must not come to run with the administrator's privileges.
             self.oid(self.backup.owner(Object::Routine(saved.oid)).0)?;
         }
-        let oid = self.allocate(saved.oid);
+        self.create_routine(routine).map(|oid| self.created("function", saved.oid, oid))
+    }
+
+    /// Adds what [`Importer::with_signature`] has given, and returns its oid.
+    pub fn create_routine(&mut self, mut routine: Routine) -> Result<u32> {
+        let oid = self.allocate(routine.oid);
         routine.parameters.iter_mut().flat_map(|it| &mut it.default).try_for_each(|sql| self.sql(sql))?;
         routine.meanings.iter_mut().try_for_each(|meanings| self.meanings(meanings))?;
-        let uses = saved.uses.iter().map(|used| self.oid(*used)).collect::<Result<_>>()?;
+        let uses = routine.uses.iter().map(|used| self.oid(*used)).collect::<Result<_>>()?;
         self.target.put_routine(Routine { oid, uses, ..routine });
-        Ok(self.created("function", saved.oid, oid))
+        Ok(oid)
     }
 }
 

@@ -2,23 +2,24 @@
 
 use super::{
     MANIFEST,
-    chunks::{Chunk, damaged, sha256},
+    chunks::{Chunk, within},
 };
 use crate::{
     base::{ids::IndexId, sqlstate::SqlState, time::Timestamp},
     coordinator::Part,
-    env::private,
     error::{Error, Result},
-    node::folder::FORMAT,
+    node::{
+        backup::store::{OBJECT_BYTES_MAX, Store, damaged, missing, sha256},
+        folder::FORMAT,
+    },
 };
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 const MAGIC: &str = "distdb-logical-backup";
 /// Version 2 is written only with skipped tables, which a reader of version 1 would restore as empty without a warning.
-const VERSION: u32 = 2;
-/// Enough for ten terabytes of rows.
-const BYTES_MAX: u64 = 1 << 30;
+/// Version 3 is that of the shared layout.
+const VERSION: u32 = 3;
 
 /// What a backup consists of.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,6 +37,9 @@ pub(super) struct Manifest {
     /// The catalog's sequences were read after the rows of multi-leader tables.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_final_sequences: bool,
+    /// Present if the cluster was followed, so that change files continue this backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anchor: Option<super::changes::Anchor>,
 }
 
 /// A table or index, and its chunks in key order.
@@ -68,23 +72,18 @@ impl Manifest {
         self.row_parts().flat_map(|stored| &stored.chunks).map(|chunk| u64::from(chunk.rows)).sum()
     }
 
-    pub fn write(&self, folder: &Path) -> Result<()> {
-        let path = folder.join(MANIFEST);
-        let doing = |error: std::io::Error| Error::io(format!("cannot write {}", path.display()), error);
-        let body = serde_json::to_string(self).map_err(|error| doing(error.into()))? + "\n";
-        let version = if self.skipped.is_empty() { 1 } else { VERSION };
+    pub fn write(&self, store: &Store, backup: &str) -> Result<()> {
+        let body = serde_json::to_string(self);
+        let body = body.map_err(|cause| Error::internal("cannot encode a manifest").with_cause(cause))? + "\n";
+        let version = if store.is_shared() { VERSION } else { 1 + u32::from(!self.skipped.is_empty()) };
         let text = format!("{MAGIC} {version} {}\n{body}", sha256(body.as_bytes()));
-        private::create(&path, text.as_bytes()).and_then(|()| private::sync_dir(folder)).map_err(doing)
+        store.put(&object_name(store, backup), text.as_bytes())
     }
 
-    pub fn read(folder: &Path) -> Result<Manifest> {
-        let path = folder.join(MANIFEST);
-        let read = private::read(&path, BYTES_MAX);
-        let bytes = read.map_err(|error| Error::io(format!("cannot read {}", path.display()), error))?;
-        let bytes = bytes.ok_or_else(|| {
-            Error::corrupt(format!("the file {} is missing", path.display()))
-                .with_hint("The backup was interrupted, or not copied whole. Use another one.")
-        })?;
+    pub fn read(store: &Store, backup: &str) -> Result<Manifest> {
+        let name = object_name(store, backup);
+        let (path, hint) = (store.path(&name), "The backup was interrupted, or not copied whole. Use another one.");
+        let bytes = store.get(&name, OBJECT_BYTES_MAX)?.ok_or_else(|| missing(&path).with_hint(hint))?;
         let text = std::str::from_utf8(&bytes).ok().and_then(|text| text.split_once('\n'));
         let (head, body) = text.unwrap_or_default();
         let [MAGIC, version, checksum] = head.split(' ').collect::<Vec<_>>()[..] else {
@@ -105,6 +104,10 @@ impl Manifest {
     pub fn check_format(format: u32, path: &Path) -> Result<()> {
         if format > FORMAT { Err(too_new(path, &format!("format {format}"), FORMAT)) } else { Ok(()) }
     }
+}
+
+fn object_name(store: &Store, backup: &str) -> String {
+    if store.is_shared() { backup.to_owned() } else { within(backup, MANIFEST) }
 }
 
 fn too_new(path: &Path, found: &str, known: u32) -> Error {

@@ -7,31 +7,50 @@
 //! ```
 //!
 //! Chunks end where their keys say so, so a change leaves the other chunks of its table as they were. Those that an earlier
-//! backup has are verified and hard-linked, as the SSTables of a node's backup are.
+//! backup has are verified and hard-linked, as the SSTables of a node's backup are (`linked.rs`). Buckets and encrypted
+//! directories have the same chunks in another layout (`shared.rs`).
 //!
 //! `serve.rs` runs in the node. [`make()`], [`restore()`] and [`verify`] run in the command, and need no io_uring.
 
+#[doc(hidden)]
+pub mod changes;
 mod chunks;
+mod database;
+mod draft;
+mod linked;
 mod make;
 mod manifest;
+mod node_copy;
 mod restore;
 mod sequences;
 mod serve;
+mod shared;
+mod source;
 mod table;
 
+#[doc(hidden)]
+pub use crate::coordinator::Part;
 pub use crate::coordinator::{ExportOptions, TableChoice};
 pub use make::{Made, make, make_with};
-pub(super) use restore::restore_to_folder;
 pub use restore::{Loaded, discard, restore};
 pub use serve::Exports;
 pub use table::restore_table;
 
-use self::manifest::Manifest;
+#[doc(hidden)]
+pub use self::{
+    database::restore_database,
+    make::make_in,
+    node_copy::NodeCopy,
+    restore::{restore_from, restore_to_folder},
+    source::{Saved, Sink, Source},
+    table::restore_table_from,
+};
+
 use crate::{
     base::sqlstate::SqlState,
     env::{self, private},
     error::{Error, Result},
-    node::{Progress, Watch},
+    node::Watch,
 };
 use serde_json::Value;
 use std::{path::Path, time::Duration};
@@ -54,7 +73,7 @@ pub fn is_logical(folder: &Path) -> bool {
 
 /// The names of the tables that were unavailable when a backup was made. It has only their definitions.
 pub fn skipped_tables(folder: &Path) -> Result<Vec<String>> {
-    Ok(Manifest::read(folder)?.skipped.into_iter().map(|part| part.name).collect())
+    Ok(Saved::in_folder(folder)?.skipped().into_iter().map(|part| part.name).collect())
 }
 
 /// What [`verify`] has found.
@@ -70,18 +89,8 @@ pub struct Verified {
 
 /// Reads every file of a backup and compares it with the manifest. Fails if that is damaged itself. `rate_max` is in bytes
 /// per second.
-pub fn verify(folder: &Path, rate_max: Option<u64>, mut watch: Watch) -> Result<Verified> {
-    let manifest = Manifest::read(folder)?;
-    let (all_bytes, mut verified) = (manifest.bytes(), Verified { rows: manifest.rows(), ..Verified::default() });
-    for chunk in manifest.chunks() {
-        verified.damage.extend(chunk.read(folder).err());
-        (verified.chunks, verified.bytes) = (verified.chunks + 1, verified.bytes + chunk.bytes);
-        watch(Progress { done_bytes: verified.bytes, all_bytes })?;
-        if let Some(micros) = rate_max.and_then(|rate| (chunk.bytes * 1_000_000).checked_div(rate)) {
-            env::shutdown::pause(Duration::from_micros(micros));
-        }
-    }
-    Ok(verified)
+pub fn verify(folder: &Path, rate_max: Option<u64>, watch: Watch) -> Result<Verified> {
+    Saved::in_folder(folder)?.verify(rate_max, watch)
 }
 
 /// Repeats a request that may be repeated, as long as it fails for a reason that passes.

@@ -1,14 +1,17 @@
 //! `distdb restore` of a logical backup: sends its chunks to a running cluster, or to a node that runs inside the command.
 
-use super::{Post, invalid_response, manifest::Manifest, retry, sequences::final_catalog};
+use super::{Post, Saved, Source, invalid_response, retry};
 use crate::{
-    base::ids::{ShardId, StorageId},
+    base::ids::{IndexId, ShardId, StorageId, TableId},
     config::NodeConfig,
-    coordinator::{RestoreStep, backup_rows},
+    coordinator::{OidTranslation, RestoreStep, backup_rows},
     error::{Error, Result},
-    node::{Node, Progress, Watch, backup::Restored},
+    node::{
+        Node, Progress, Watch,
+        backup::{Restored, restore::fill_empty},
+    },
 };
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
 /// About the bytes of rows in one request.
 const BATCH_BYTES: usize = 1 << 20;
@@ -27,10 +30,15 @@ pub struct Loaded {
 
 /// Restores one backup into a running cluster or node, which must be empty. After a failure it still is.
 pub fn restore(folder: &Path, post: Post<'_>, watch: Watch) -> Result<Loaded> {
+    restore_from(&Saved::in_folder(folder)?, post, watch)
+}
+
+/// The same from any source.
+pub fn restore_from(source: &dyn Source, post: Post<'_>, watch: Watch) -> Result<Loaded> {
     let target = |step: RestoreStep, rows: &[u8]| -> Result<Option<StorageId>> {
         serde_json::from_value(post(&path_of(step), rows)?["restore"].take()).map_err(invalid_response)
     };
-    load(folder, &Manifest::read(folder)?, &target, watch)
+    load(source, &target, watch)
 }
 
 /// Drops what an interrupted restore has left in a cluster.
@@ -51,27 +59,31 @@ pub(super) fn path_of(step: RestoreStep) -> String {
 }
 
 /// Makes a single node of a backup, in empty folders.
-pub fn restore_to_folder(folder: &Path, data: &Path, logs: &Path, watch: Watch) -> Result<Restored> {
-    let manifest = Manifest::read(folder)?;
+pub fn restore_to_folder(source: &dyn Source, data: &Path, logs: &Path, watch: Watch) -> Result<Restored> {
+    fill_empty(data, logs, || load_new_node(source, data, logs, watch))
+}
+
+fn load_new_node(source: &dyn Source, data: &Path, logs: &Path, watch: Watch) -> Result<Restored> {
     let node = Node::start(NodeConfig { wal_dir: Some(logs.to_path_buf()), ..NodeConfig::embedded(data) })?;
     let target = |step: RestoreStep, rows: &[u8]| -> Result<Option<StorageId>> {
         let rows = rows.to_vec();
         node.run_on(ShardId(0), move |coordinator| async move { coordinator.restore(step, &rows).await })?
     };
-    let copied_bytes = load(folder, &manifest, &target, watch)?.bytes;
+    let copied_bytes = load(source, &target, watch)?.bytes;
     let (node_id, shards) = (node.config().node_id.clone(), node.shards());
     node.stop()?;
-    Ok(Restored { from: folder.to_path_buf(), node_id, shards, copied_bytes })
+    Ok(Restored { from: source.path(), node_id, shards, copied_bytes })
 }
 
-fn load(folder: &Path, manifest: &Manifest, target: Target<'_>, watch: Watch) -> Result<Loaded> {
-    let catalog = final_catalog(folder, manifest)?;
-    let restore = retry(|| target(RestoreStep::Begin { timestamp: manifest.timestamp }, &catalog))?;
+fn load(source: &dyn Source, target: Target<'_>, watch: Watch) -> Result<Loaded> {
+    let tables = BTreeSet::from_iter(source.parts().iter().map(|(part, _)| part.table));
+    let catalog = source.corrected_catalog(&tables)?.map_or_else(|| source.catalog(), Ok)?;
+    let restore = retry(|| target(RestoreStep::Begin { timestamp: source.timestamp() }, &catalog))?;
     let restore = restore.ok_or_else(|| invalid_response("the restore has no name"))?;
-    let finished = send_rows(folder, manifest, restore, target, watch)
-        .and_then(|()| retry(|| target(RestoreStep::Finish { restore }, &catalog)));
-    finished.map_err(|error| discard_after(error, restore, target))?;
-    Ok(Loaded { tables: manifest.tables(), rows: manifest.rows(), bytes: manifest.bytes() })
+    let finished = send_rows(source, &tables, None, restore, target, watch)
+        .and_then(|loaded| retry(|| target(RestoreStep::Finish { restore }, &catalog)).map(|_| loaded));
+    let loaded = finished.map_err(|error| discard_after(error, restore, target))?;
+    Ok(Loaded { bytes: loaded.bytes + catalog.len() as u64, ..loaded })
 }
 
 /// Drops the staged tables of a restore that has failed, or adds to its error that they are left.
@@ -85,42 +97,36 @@ pub(super) fn discard_after(error: Error, restore: StorageId, target: Target<'_>
     error.with_hint(hint)
 }
 
+/// Regroups the rows of some tables into requests, and counts them.
 pub(super) fn send_rows(
-    folder: &Path,
-    manifest: &Manifest,
+    source: &dyn Source,
+    tables: &BTreeSet<TableId>,
+    values: Option<&OidTranslation<'_>>,
     restore: StorageId,
     target: Target<'_>,
     mut watch: Watch,
-) -> Result<()> {
-    let mut progress = Progress { done_bytes: manifest.catalog.bytes, all_bytes: manifest.bytes() };
-    for stored in &manifest.parts {
-        let step = RestoreStep::Write { restore, table: stored.part.table, index: stored.part.index };
-        let chunks = stored.chunks.iter().map(|chunk| chunk.read(folder));
-        in_batches(chunks, |rows| {
-            retry(|| target(step, rows))?;
-            progress.done_bytes += rows.len() as u64;
-            watch(progress)
-        })?;
-    }
-    Ok(())
-}
-
-/// Regroups rows into the bodies of requests.
-pub(super) fn in_batches(
-    chunks: impl IntoIterator<Item = Result<Vec<u8>>>,
-    mut send: impl FnMut(&[u8]) -> Result<()>,
-) -> Result<()> {
-    let mut batch = Vec::new();
-    for chunk in chunks {
-        let rows = chunk?;
-        for row in backup_rows(&rows) {
+) -> Result<Loaded> {
+    let parts = source.parts().into_iter().filter(|(part, _)| tables.contains(&part.table));
+    let (expected_bytes, mut bytes, mut count) = (parts.map(|(_, bytes)| bytes).sum::<u64>(), 0, 0);
+    let mut send = |batch: Option<(RestoreStep, Vec<u8>)>| -> Result<()> {
+        let Some((step, rows)) = batch else { return Ok(()) };
+        retry(|| target(step, &rows))?;
+        bytes += rows.len() as u64;
+        watch(Progress { done_bytes: bytes, all_bytes: expected_bytes.max(bytes) })
+    };
+    let mut batch: Option<(RestoreStep, Vec<u8>)> = None;
+    source.send(tables, &mut |part, rows| {
+        let step = RestoreStep::Write { restore, table: part.table, index: part.index };
+        let translated = values.map(|values| values.rows(part, rows)).transpose()?;
+        for row in backup_rows(translated.as_deref().unwrap_or(rows)) {
             let row = row?.encoded;
             // A long row travels alone, so that the request stays within the limit of bodies.
-            if !batch.is_empty() && batch.len() + row.len() > BATCH_BYTES {
-                send(&std::mem::take(&mut batch))?;
-            }
-            batch.extend_from_slice(row);
+            send(batch.take_if(|(open, rows)| *open != step || rows.len() + row.len() > BATCH_BYTES))?;
+            batch.get_or_insert_with(|| (step, Vec::new())).1.extend_from_slice(row);
+            count += u64::from(part.index == IndexId::PRIMARY);
         }
-    }
-    if batch.is_empty() { Ok(()) } else { send(&batch) }
+        Ok(())
+    })?;
+    send(batch)?;
+    Ok(Loaded { tables: tables.len(), rows: count, bytes })
 }

@@ -1,31 +1,31 @@
 //! Corrects the sequences of a backup of release 0.3 or earlier, which read them before the rows of multi-leader tables.
 
-use super::manifest::Manifest;
+use super::{Saved, Source};
 use crate::{
-    base::{limits::CLOCK_OFFSET_MAX, merge},
+    base::{ids::TableId, limits::CLOCK_OFFSET_MAX, merge},
     catalog::{Sequence, SequenceValue},
     coordinator::{backup_rows, decode_catalog, encode_catalog},
     error::Result,
     node::serial_values::SerialValues,
 };
-use std::path::Path;
+use std::collections::BTreeSet;
 
-/// The rows of the catalog to publish, whose sequences are beyond their values in the manifest's parts.
-pub(super) fn final_catalog(folder: &Path, manifest: &Manifest) -> Result<Vec<u8>> {
-    let rows = manifest.catalog.read(folder)?;
+/// The rows of a catalog whose sequences are beyond their values in some tables; `None` if those of the backup are.
+pub(super) fn corrected_catalog(saved: &Saved, tables: &BTreeSet<TableId>) -> Result<Option<Vec<u8>>> {
+    let manifest = &saved.manifest;
     if manifest.has_final_sequences {
-        return Ok(rows);
+        return Ok(None);
     }
-    let catalog = decode_catalog(&rows)?;
+    let catalog = decode_catalog(&saved.catalog()?)?;
     let mut values = SerialValues::new(&catalog);
     // In an older row, a value beyond its sequence was chosen by the application, and may be the last of the range.
     let since_seconds = manifest.taken_at.saturating_sub(2 * CLOCK_OFFSET_MAX.as_secs());
-    for stored in &manifest.parts {
+    for stored in manifest.parts.iter().filter(|stored| tables.contains(&stored.part.table)) {
         let Some(table) = catalog.table(stored.part.table).filter(|it| it.is_multi() && values.reads(it)) else {
             continue;
         };
-        for chunk in &stored.chunks {
-            for row in backup_rows(&chunk.read(folder)?) {
+        for rows in saved.read(&stored.chunks) {
+            for row in backup_rows(&rows?) {
                 let versions = merge::versions(row?.value)?;
                 let recent = versions.iter().filter(|version| version.stamp.millis() / 1000 >= since_seconds);
                 recent.for_each(|version| values.note(table, version.row));
@@ -42,5 +42,5 @@ pub(super) fn final_catalog(folder: &Path, manifest: &Manifest) -> Result<Vec<u8
                 .put_sequence(Sequence { initial, ..Sequence::clone(sequence) });
         }
     }
-    corrected.as_ref().map_or(Ok(rows), encode_catalog)
+    corrected.as_ref().map(encode_catalog).transpose()
 }

@@ -4,10 +4,10 @@
 
 use crate::{
     base::{
-        ids::{IndexId, StorageId, TableId},
+        ids::{DatabaseId, IndexId, StorageId, TableId},
         time::Timestamp,
     },
-    coordinator::{RestoreStep, TableChoice, TableStep},
+    coordinator::{DatabaseStep, RestoreStep, TableChoice, TableStep},
     error::Result,
     server::http::{
         access::Access,
@@ -53,6 +53,17 @@ async fn run(request: Request) -> Result<Response> {
         let choice = TableChoice { name, new_name: query.text("as")? };
         query.finish()?;
         return Response::json(&json!(request.coordinator()?.restore_table(step, &choice, request.body()).await?));
+    }
+    if let Some(step) = table_step
+        && let Some(name) = query.text("database")?
+    {
+        let choice = TableChoice { name, new_name: query.text("as")? };
+        let step = match step {
+            TableStep::Begin(timestamp) => DatabaseStep::Begin(timestamp),
+            TableStep::Finish(restore) => DatabaseStep::Finish(restore, DatabaseId(number(&mut query, "id")?)),
+        };
+        query.finish()?;
+        return Response::json(&json!(request.coordinator()?.restore_database(step, &choice, request.body()).await?));
     }
     query.finish()?;
     let restore = request.coordinator()?.restore(step, request.body()).await?;
