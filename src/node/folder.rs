@@ -52,7 +52,7 @@ pub struct Identity {
     /// So many directories of shards beyond `shards` are to be removed.
     #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub obsolete_shards: u16,
-    /// It was restored from a backup, whose replication slots are yet to be invalidated.
+    /// It was restored from a backup, whose replication slots are yet to be invalidated, and its row expiry paused.
     #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub is_restored: bool,
 }

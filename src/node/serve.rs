@@ -380,6 +380,7 @@ impl Core {
         self.shard.control().start_node().await?;
         Box::pin(super::migrate::run(&self.shard)).await?;
         if is_restored {
+            self.coordinator.pause_row_expiry().await?;
             Box::pin(super::slots::invalidate_restored(&self.shard, &self.config.data_dir)).await?;
         }
         if hot_spot_interval.is_some() {

@@ -69,6 +69,6 @@ fn a_long_script_is_checked_first_and_holds_one_tree_at_a_time() {
     let growth = node.resident_bytes_max().saturating_sub(before);
     assert!(growth < 64 << 20, "{growth} bytes");
     // A missing feature is no syntax error: the statements before it run.
-    assert_eq!(state(&mut client, "INSERT INTO t VALUES (2); COMMIT; CREATE USER app REPLICATION"), "0A000");
+    assert_eq!(state(&mut client, "INSERT INTO t VALUES (2); COMMIT; CREATE USER app SYSID 7"), "0A000");
     assert_eq!(rows(&mut client, "SELECT count(*) FROM t"), ["2"]);
 }

@@ -179,7 +179,7 @@ fn statements_that_are_not_there_are_told_as_such() {
     let node = start(&folder);
     let mut client = node.connect();
     for statement in [
-        "CREATE PUBLICATION p FOR TABLE t",
+        "CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p",
         "CREATE OR REPLACE RULE r AS ON INSERT TO t DO NOTHING",
         "PREPARE TRANSACTION 'x'",
     ] {

@@ -128,6 +128,7 @@ pub enum ObjectKind {
     Extension,
     TextSearch,
     Collation,
+    Publication,
 }
 
 impl ObjectKind {
@@ -143,6 +144,7 @@ impl ObjectKind {
             ObjectKind::Extension => "extension",
             ObjectKind::TextSearch => "text search object",
             ObjectKind::Collation => "collation",
+            ObjectKind::Publication => "publication",
         }
     }
 
@@ -169,7 +171,9 @@ impl ObjectKind {
             ObjectKind::Sequence => Privileges::USAGE | Privileges::SELECT | Privileges::UPDATE,
             ObjectKind::Function => Privileges::EXECUTE,
             ObjectKind::Type => Privileges::USAGE,
-            ObjectKind::Extension | ObjectKind::TextSearch | ObjectKind::Collation => Privileges::NONE,
+            ObjectKind::Extension | ObjectKind::TextSearch | ObjectKind::Collation | ObjectKind::Publication => {
+                Privileges::NONE
+            }
         }
     }
 }

@@ -3,6 +3,8 @@
 use super::{
     Defaults, HiddenColumn, Index, IndexColumn, Locale, MultiOptions, RowSecurity, StoredSql,
     constraint::{CheckConstraint, ForeignKey},
+    expiry::Expiry,
+    publication::ReplicaIdentity,
     recorded::Recorded,
     replacement::ReplicationChange,
     trigger::Trigger,
@@ -122,6 +124,15 @@ pub struct Table {
     /// It has `partitioning = 'auto'` (`auto.rs`). Needs the feature `auto_partitioning`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_auto: bool,
+    /// Anything but the default needs the feature `change_streams`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replica_identity: ReplicaIdentity,
+    /// Needs the feature `row_expiry`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expiry: Option<Box<Expiry>>,
+    /// Counts TRUNCATEs, which change streams must tell from rewrites. Needs the feature `change_streams`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub truncations: u32,
 }
 
 /// What a table descriptor stores the rows of.
@@ -172,6 +183,9 @@ impl Table {
             parameters: Vec::new(),
             replaces: None,
             is_auto: false,
+            replica_identity: ReplicaIdentity::Default,
+            expiry: None,
+            truncations: 0,
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::{
     Address, Catalog, Dependency, DependencyKind, Relation, StoredSql, Table, Trigger, TypeDefinition, UserType, View,
-    objects::Entry, salting::NO_SCHEMA,
+    objects::Entry, publication::Publication, salting::NO_SCHEMA,
 };
 use crate::base::{
     ids::{ColumnId, IndexId, SchemaId, TableId},
@@ -49,6 +49,8 @@ pub enum PartKind {
     Statistics,
     Trigger,
     Policy,
+    /// A table or schema in a publication. It has no name.
+    Published,
 }
 
 /// The OID of a primary key or unique constraint in `pg_constraint`, from that of its index.
@@ -84,6 +86,9 @@ impl Catalog {
         }
         if let Some(TypeDefinition::Domain(domain)) = self.user_type(holder).map(|it| &it.definition) {
             parts.extend(domain.checks.iter().map(|it| part(it.oid, PartKind::Constraint, &it.name)));
+        }
+        if let Some(Entry::Publication(publication)) = self.entry(holder) {
+            parts.extend(publication.parts().map(|oid| part(oid, PartKind::Published, "")));
         }
         parts
     }
@@ -160,6 +165,7 @@ impl Catalog {
             Some(Entry::Routine(it)) => edges.add(Node::Object(holder), it.dependencies()),
             Some(Entry::Type(it)) => edges.user_type(it),
             Some(Entry::View(it)) => edges.view(it),
+            Some(Entry::Publication(it)) => edges.publication(it),
             Some(Entry::TextSearch(it)) => edges.add(Node::Object(holder), it.dependencies()),
             Some(Entry::Extension(_) | Entry::Collation(_)) | None => {}
         }
@@ -222,10 +228,14 @@ impl Catalog {
         };
         let names = |catalog: &Catalog| -> BTreeSet<Arc<str>> {
             let parts = catalog.parts_of(holder).into_iter();
-            parts.filter(|it| !matches!(it.kind, PartKind::Index | PartKind::Key)).map(|it| it.name.into()).collect()
+            parts
+                .filter(|it| !matches!(it.kind, PartKind::Index | PartKind::Key | PartKind::Published))
+                .map(|it| it.name.into())
+                .collect()
         };
         let ([old_parts, old_used], old_names) = (links(self), names(self));
         change(self);
+        self.objects.note_table(TableId(holder), self.tables.get(&TableId(holder)).map(Arc::as_ref));
         let ([parts, used], new_names) = (links(self), names(self));
         for name in new_names.symmetric_difference(&old_names) {
             self.objects.holders_by_name.set(name.clone(), holder, new_names.contains(name));
@@ -331,6 +341,18 @@ impl Edges {
             self.add(node, Some(Dependency::normal(trigger.function)).filter(|it| it.on.oid >= super::FIRST_USER_OID));
             self.on_columns(node, holder, DependencyKind::Normal, trigger.columns.iter().copied());
             trigger.condition.iter().for_each(|sql| self.on_expression(node, holder, DependencyKind::Normal, sql));
+        }
+    }
+
+    fn publication(&mut self, publication: &Publication) {
+        for it in &publication.listed {
+            let (node, table) = (Node::Object(it.oid), it.table.0);
+            self.add(node, Some(Dependency::auto(Address::of(table))));
+            self.on_columns(node, table, DependencyKind::Normal, it.columns.iter().copied());
+            it.filter.iter().for_each(|sql| self.on_expression(node, table, DependencyKind::Normal, sql));
+        }
+        for it in &publication.schemas {
+            self.add(Node::Object(it.oid), Some(Dependency::auto(Address::of(it.schema.0))));
         }
     }
 

@@ -41,6 +41,7 @@ enum Aspect {
     CollationName = 30,
     /// The number that stands for a collation in types.
     CollationNumber = 31,
+    PublicationName = 36,
 }
 
 /// The oid of what belongs to no object.
@@ -171,7 +172,9 @@ impl Collector<'_> {
             relations_of(table).map(|(name, _)| Resource::name(Aspect::RelationName, table.schema.0, name)).collect()
         });
         let Some(new) = new else { return };
-        if old.is_some_and(|old| (old.schema, &old.name, &old.columns) != (new.schema, &new.name, &new.columns)) {
+        if old.is_some_and(|old| {
+            (old.schema, &old.name, &old.columns, old.unlogged) != (new.schema, &new.name, &new.columns, new.unlogged)
+        }) {
             self.writes(Aspect::Definition, oid);
         }
         if old.is_none_or(|old| old.keyspace != new.keyspace) {
@@ -201,12 +204,13 @@ impl Collector<'_> {
                     Resource::name(Aspect::CollationName, schema.0, name),
                     Resource { oid: CLUSTER, aspect: Aspect::CollationNumber, detail: it.number.number().into() },
                 ],
+                Entry::Publication(it) => vec![Resource::name(Aspect::PublicationName, it.database.0, name)],
                 _ => vec![relation],
             }
         });
         let Some(new) = new else { return };
         let is_same_for_users = match (old, new) {
-            (Some(Entry::Sequence(_)), _) => true,
+            (Some(Entry::Sequence(_) | Entry::Publication(_)), _) => true,
             (Some(Entry::View(old)), Entry::View(new)) => (&old.columns, &old.query) == (&new.columns, &new.query),
             _ => false,
         };

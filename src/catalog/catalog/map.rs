@@ -83,6 +83,10 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         leaves.flatten()
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.root.is_empty()
+    }
+
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }

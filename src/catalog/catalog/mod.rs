@@ -22,6 +22,7 @@ mod divergent;
 pub mod dump_tools;
 mod duplicate;
 mod edges;
+pub mod expiry;
 mod footprint;
 mod header;
 pub mod index;
@@ -35,6 +36,7 @@ mod objects;
 mod own_entries;
 mod partitioner;
 pub mod past;
+pub mod publication;
 mod rebase;
 pub mod recorded;
 mod records;
@@ -72,8 +74,7 @@ pub use defaults::{Defaults, Locale, Preset, Provider};
 pub use delta::{Delta, DeltaLog};
 pub use descriptor::{Column, Database, Engine, Identity, PrimaryKey, Schema, Table, TableKind};
 pub use divergent::{DIVERGENT_OPS, DIVERGENT_OPS_COLUMNS};
-pub use duplicate::columns_of_key;
-pub use duplicate::{duplicate_key, show_value, violated_key};
+pub use duplicate::{columns_of_key, duplicate_key, show_value, violated_key};
 pub use edges::{Edge, Node, Part, PartKind, key_constraint_oid};
 pub use footprint::{Footprint, Resource};
 pub use header::{Header, IdKind, IdSlot};
@@ -84,8 +85,7 @@ pub use multi::{HiddenColumn, MultiOptions, RowRules};
 pub use own_entries::put_own_entries_first;
 pub use partitioner::Partitioner;
 pub use rebase::{rebase, remove_unused_keyspaces};
-pub use records::without_records;
-pub use records::{RECORDS_COLUMNS, RECORDS_STORAGE, RecordsEntry};
+pub use records::{RECORDS_COLUMNS, RECORDS_STORAGE, RecordsEntry, without_records};
 pub use roles::{ADMINISTRATOR_NAME, DefaultPrivileges, Membership, Role, Roles, StoredSetting};
 pub use routine::{BodyForm, ParameterMode, Routine, RoutineLanguage, RoutineParameter, RoutineVolatility};
 pub use row_security::{Policy, PolicyCommand, RowSecurity};
@@ -102,14 +102,13 @@ pub use user_type::{Domain, DomainCheck, TypeDefinition, UserType};
 pub use verifier::Verifier;
 pub use view::{CheckOption, Extension, View, ViewColumn};
 
-use derived::{add_name, count_down, count_up, relations_of, remove_name, tablets_of};
-use map::Map;
-
 use crate::{
     base::ids::{DatabaseId, IndexId, KeyspaceId, PartitionId, SchemaId, StorageId, TableId, TabletId},
     base::key,
     base::position::Position,
 };
+use derived::{add_name, count_down, count_up, relations_of, remove_name, tablets_of};
+use map::Map;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// The system keyspace: one partition, on the first shard.
@@ -458,6 +457,7 @@ impl Catalog {
     pub fn remove_database(&mut self, id: DatabaseId) {
         let schemas: Vec<SchemaId> = self.schemas(id).map(|schema| schema.id).collect();
         schemas.into_iter().for_each(|schema| self.remove_schema(schema));
+        publication::remove_all(self, id);
         self.forget_secured_functions(id, |_, _| true);
         self.databases.remove(&id);
         self.security.remove(&id.0);

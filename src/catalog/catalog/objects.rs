@@ -4,8 +4,10 @@ use super::{
     Address, Catalog, Extension, Object, Relation, View, add_name,
     collation::UserCollation,
     map::Map,
+    publication::{self, Publication, ReplicaIdentity},
     remove_name,
     routine::Routine,
+    salting::NO_SCHEMA,
     sequence::Sequence,
     text_search::SearchObject,
     user_type::{TypeDefinition, UserType},
@@ -27,6 +29,7 @@ pub(super) enum Entry {
     Extension(Arc<Extension>),
     TextSearch(Arc<SearchObject>),
     Collation(Arc<UserCollation>),
+    Publication(Arc<Publication>),
 }
 
 /// The row of the comments on an object and its columns, in the order of the columns.
@@ -70,7 +73,12 @@ pub(super) struct Objects {
     pub entries: Map<u32, Arc<Entry>>,
     pub comments: Map<u32, Arc<Comments>>,
     /// Derived: the entries of each schema.
-    members: OidSets<SchemaId>,
+    pub members: OidSets<SchemaId>,
+    /// Derived, for writes to look at.
+    pub has_publications: bool,
+    /// Derived: the tables whose rows expire, and those with another replica identity than the default.
+    pub expiring: Map<TableId, ()>,
+    pub identified: Map<TableId, ()>,
     /// Derived: the same by name, which the overloads of a routine and objects of different kinds share.
     pub names: OidSets<(SchemaId, String)>,
     /// Derived: the OIDs of collations by their numbers.
@@ -83,6 +91,22 @@ pub(super) struct Objects {
     pub holders_by_name: OidSets<Arc<str>>,
 }
 
+impl Objects {
+    /// Brings the sets of tables up to date with a descriptor, or with its removal.
+    pub fn note_table(&mut self, id: TableId, table: Option<&super::Table>) {
+        let table = table.filter(|table| !table.is_companion() && !id.is_temporary());
+        let expires = table.is_some_and(|table| table.expiry.is_some());
+        let is_identified = table.is_some_and(|table| table.replica_identity != ReplicaIdentity::Default);
+        for (set, is_member) in [(&mut self.expiring, expires), (&mut self.identified, is_identified)] {
+            match (set.get(&id).is_some(), is_member) {
+                (false, true) => set.insert(id, ()),
+                (true, false) => _ = set.remove(&id),
+                _ => {}
+            }
+        }
+    }
+}
+
 impl Entry {
     pub fn identity(&self) -> (u32, SchemaId, &str) {
         match self {
@@ -93,6 +117,7 @@ impl Entry {
             Entry::Extension(it) => (it.oid, it.schema, &it.name),
             Entry::TextSearch(it) => (it.oid, it.schema, &it.name),
             Entry::Collation(it) => (it.oid, it.schema, &it.name),
+            Entry::Publication(it) => (it.oid, NO_SCHEMA, &it.name),
         }
     }
 
@@ -216,6 +241,7 @@ impl Catalog {
             Some(Entry::Extension(_)) => Object::Extension(oid),
             Some(Entry::TextSearch(_)) => Object::TextSearch(oid),
             Some(Entry::Collation(_)) => Object::Collation(oid),
+            Some(Entry::Publication(_)) => Object::Publication(oid),
             None if self.schema(SchemaId(oid)).is_some() => Object::Schema(SchemaId(oid)),
             None => Object::Database(self.databases.get(&DatabaseId(oid))?.id),
         })
@@ -282,6 +308,7 @@ impl Catalog {
             Some(Entry::Collation(it)) => {
                 self.put_collation(UserCollation { schema, name, ..Arc::unwrap_or_clone(it) })
             }
+            Some(Entry::Publication(it)) => publication::put(self, Publication { name, ..Arc::unwrap_or_clone(it) }),
             None => {}
         }
     }
@@ -345,6 +372,7 @@ impl Catalog {
             if let Entry::Collation(it) = &entry {
                 catalog.objects.collations.insert(it.number.number(), oid);
             }
+            catalog.objects.has_publications |= matches!(entry, Entry::Publication(_));
             catalog.objects.entries.insert(oid, Arc::new(entry.clone()));
         });
     }
@@ -356,6 +384,10 @@ impl Catalog {
         self.objects.names.set((schema, name.to_owned()), oid, false);
         if let Entry::Collation(it) = &*entry {
             self.objects.collations.remove(&it.number.number());
+        }
+        if matches!(*entry, Entry::Publication(_)) {
+            let has_others = publication::all(self).next().is_some();
+            self.objects.has_publications = has_others;
         }
         if entry.relation().is_some() {
             remove_name(&mut self.relations, schema, name);

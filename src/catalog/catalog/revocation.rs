@@ -35,6 +35,7 @@ fn restricts_role(old: &Role, new: &Role) -> bool {
             it.can_create_databases,
             it.can_log_in,
             it.bypasses_row_security,
+            it.can_replicate,
         ]
     };
     attributes(old).into_iter().zip(attributes(new)).any(|(had, has)| had && !has)

@@ -63,6 +63,9 @@ pub struct Role {
     /// BYPASSRLS. Needs the feature `row_security`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bypasses_row_security: bool,
+    /// REPLICATION. Needs the feature `change_streams`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_replicate: bool,
     /// Sessions on one node.
     pub connection_limit: Option<u32>,
     /// When its password expires, as a `timestamptz`.
@@ -130,6 +133,7 @@ impl Role {
             can_create_databases: false,
             can_log_in: false,
             bypasses_row_security: false,
+            can_replicate: false,
             connection_limit: None,
             valid_until: None,
             verifier: None,
@@ -151,6 +155,8 @@ pub struct Roles {
     pub(super) stored: Map<RoleId, Arc<Role>>,
     /// Derived.
     names: Map<Arc<str>, RoleId>,
+    /// Derived: those with REPLICATION.
+    pub(super) replicating: Map<RoleId, ()>,
 }
 
 impl Roles {
@@ -217,6 +223,11 @@ impl Roles {
         id == RoleId::ADMINISTRATOR || self.get(id).is_some_and(|role| role.is_superuser)
     }
 
+    /// Whether a role may use replication slots. Members do not inherit that.
+    pub fn may_replicate(&self, id: RoleId) -> bool {
+        self.get(id).is_some_and(|role| role.is_superuser || role.can_replicate)
+    }
+
     /// A role and all that it is a member of, directly or not. Empty if it does not exist.
     pub fn memberships(&self, id: RoleId) -> BTreeSet<RoleId> {
         self.reachable(id, |_, _| true)
@@ -260,6 +271,9 @@ impl Roles {
     /// Adds a role, or replaces the one with its id. The caller has seen to it that the name is free.
     pub fn put(&mut self, role: Role) {
         self.forget(role.id);
+        if role.can_replicate {
+            self.replicating.insert(role.id, ());
+        }
         if !BUILT_IN.contains(&role) {
             self.names.insert(role.name.as_str().into(), role.id);
             self.stored.insert(role.id, Arc::new(role));
@@ -294,6 +308,7 @@ impl Roles {
     pub(super) fn forget(&mut self, id: RoleId) {
         if let Some(old) = self.stored.remove(&id) {
             self.names.remove(old.name.as_str());
+            self.replicating.remove(&id);
         }
     }
 }

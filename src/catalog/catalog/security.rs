@@ -32,6 +32,7 @@ pub enum Object {
     /// A text search configuration or dictionary.
     TextSearch(u32),
     Collation(u32),
+    Publication(u32),
 }
 
 impl Object {
@@ -47,6 +48,7 @@ impl Object {
             Object::Extension(_) => ObjectKind::Extension,
             Object::TextSearch(_) => ObjectKind::TextSearch,
             Object::Collation(_) => ObjectKind::Collation,
+            Object::Publication(_) => ObjectKind::Publication,
         }
     }
 
@@ -60,6 +62,7 @@ impl Object {
             | Object::Type(oid)
             | Object::TextSearch(oid)
             | Object::Collation(oid)
+            | Object::Publication(oid)
             | Object::Extension(oid) => oid,
         }
     }
@@ -148,6 +151,7 @@ impl Catalog {
     pub fn parent_of(&self, object: Object) -> Option<Object> {
         match object {
             Object::Database(_) => None,
+            Object::Publication(oid) => super::publication::by_oid(self, oid).map(|it| Object::Database(it.database)),
             Object::Schema(id) => self.schema(id).map(|schema| Object::Database(schema.database)),
             Object::Routine(oid) if self.routine(oid).is_none() => {
                 Some(Object::Database(self.secured_function_of(oid)?.0))

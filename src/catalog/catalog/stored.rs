@@ -44,6 +44,8 @@ enum Kind {
     IndexKeyspaces = 21,
     /// One empty row, which builds without the feature `auto_partitioning` refuse.
     AutoPartitioning = 28,
+    /// One empty row while anything needs the feature `change_streams` or `row_expiry`. Builds without them refuse the row.
+    StreamsAndExpiry = 36,
 }
 
 /// Every key of the stored catalog starts with these bytes.
@@ -79,6 +81,10 @@ pub fn differences(old: Option<&Catalog>, new: &Catalog) -> Result<Vec<(Vec<u8>,
     let is_marked = super::index_keyspace::is_marked(new);
     if super::index_keyspace::is_marked(old) != is_marked {
         rows.push((row_key(Kind::IndexKeyspaces, 0), is_marked.then(|| encode(&())).transpose()?));
+    }
+    let [was_used, is_used] = [old, new].map(|it| super::publication::is_used(it) || super::expiry::is_used(it));
+    if was_used != is_used {
+        rows.push((row_key(Kind::StreamsAndExpiry, 0), is_used.then(|| encode(&())).transpose()?));
     }
     if old.records != new.records {
         rows.push((row_key(Kind::Records, 0), new.records.as_deref().map(encode).transpose()?));
@@ -133,7 +139,7 @@ fn remove_row(catalog: &mut Catalog, kind: u8, id: u32) -> Result<()> {
         kind if kind == Kind::Table as u8 => catalog.relinked(id, |catalog| catalog.forget_table(TableId(id))),
         kind if kind == Kind::Statistics as u8 => _ = catalog.statistics.remove(&TableId(id)),
         kind if kind == Kind::Records as u8 => catalog.records = None,
-        kind if kind == Kind::IndexKeyspaces as u8 => {}
+        kind if kind == Kind::IndexKeyspaces as u8 || kind == Kind::StreamsAndExpiry as u8 => {}
         kind if kind == Kind::Defaults as u8 => catalog.defaults_row = None,
         kind if kind == Kind::Role as u8 => catalog.roles.forget(RoleId(id)),
         kind if kind == Kind::Security as u8 => _ = catalog.security.remove(&id),
@@ -157,7 +163,7 @@ fn put_row(catalog: &mut Catalog, kind: u8, value: &[u8]) -> Result<()> {
         kind if kind == Kind::Statistics as u8 => catalog.put_statistics(decode::<TableStatistics>(value)?),
         kind if kind == Kind::Records as u8 => catalog.records = Some(Arc::new(decode(value)?)),
         kind if kind == Kind::Defaults as u8 => catalog.defaults_row = Some(decode(value)?),
-        kind if kind == Kind::IndexKeyspaces as u8 => {}
+        kind if kind == Kind::IndexKeyspaces as u8 || kind == Kind::StreamsAndExpiry as u8 => {}
         kind if kind == Kind::Role as u8 => catalog.roles.put(decode(value)?),
         kind if kind == Kind::Security as u8 => catalog.put_security(decode(value)?),
         kind if kind == Kind::ApplicationSql as u8 => catalog.has_application_sql = true,

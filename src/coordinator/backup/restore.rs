@@ -139,6 +139,12 @@ pub(super) fn require_features(kv: &Kv, backup: &Catalog) -> Result<()> {
     if catalog::index_keyspace::is_marked(backup) {
         kv.router().require_feature(Feature::IndexKeyspaces)?;
     }
+    if catalog::publication::is_used(backup) {
+        kv.router().require_feature(Feature::ChangeStreams)?;
+    }
+    if catalog::expiry::is_used(backup) {
+        kv.router().require_feature(Feature::RowExpiry)?;
+    }
     if backup.needs_row_security() {
         kv.router().require_feature(Feature::RowSecurity)?;
     }

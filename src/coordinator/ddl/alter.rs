@@ -6,8 +6,8 @@
 
 use super::{
     column, constraint,
-    edit::{annotate_table, change_parameters, change_table, current_table, skipping},
-    like, not_null, quorums, replication, retype,
+    edit::{change_table, current_table, skipping},
+    expiry, like, not_null, publishing, quorums, replication, retype,
 };
 use crate::{
     base::{boxed::boxed, ids::TableId, sqlstate::SqlState},
@@ -76,9 +76,7 @@ async fn dispatch(execution: &mut Execution<'_>, id: TableId, action: &AlterTabl
         A::SetQuorums { write, read, sloppy, conflict_log } => {
             quorums::change(execution, table, (*write, *read), *sloppy, *conflict_log)
         }
-        A::SetParameters { set, reset } => {
-            annotate_table(execution, id, |table| change_parameters(&mut table.parameters, set, reset))
-        }
+        A::SetParameters { set, reset } => expiry::set_parameters(execution, table, set, reset),
         A::SetReplication { replication: new, multi, partitioning } => {
             replication::start(execution, table, *new, multi.as_ref(), partitioning.as_ref()).await
         }
@@ -95,7 +93,12 @@ async fn dispatch(execution: &mut Execution<'_>, id: TableId, action: &AlterTabl
             sequences.chain([Object::Table(id)]).for_each(|object| catalog.set_owner(object, *owner));
             Ok(())
         }
-        A::RequireIndex { name, unique } => require_index(table, name, *unique),
+        A::RequireIndex(name) => require_index(table, name),
+        A::SetReplicaIdentity(identity) => publishing::set_identity(execution, table, *identity),
+        A::SetIdentityIndex(name) => {
+            require_index(table, name)?;
+            publishing::set_identity(execution, table, publishing::index_identity(table, name)?)
+        }
         A::Like { source, first, options } => like::copy(execution, id, (*source, *first), *options).await,
         A::Skip { state, notice } => {
             skipping(execution, *state, notice.clone());
@@ -132,12 +135,11 @@ fn set_triggers(execution: &mut Execution<'_>, table: &Table, which: &Triggers, 
     change_table(execution, table.id, change).map(drop)
 }
 
-fn require_index(table: &Table, name: &str, unique: bool) -> Result<()> {
+fn require_index(table: &Table, name: &str) -> Result<()> {
     let is_key = table.primary_key.as_ref().is_some_and(|key| key.name == name);
-    if is_key || table.indexes.iter().any(|index| index.name == name && (index.unique || !unique)) {
+    if is_key || table.indexes.iter().any(|index| index.name == name) {
         return Ok(());
     }
-    let kind = if unique { "unique index" } else { "index" };
-    let message = format!("{kind} \"{name}\" for table \"{}\" does not exist", table.name);
+    let message = format!("index \"{name}\" for table \"{}\" does not exist", table.name);
     Err(Error::new(SqlState::UNDEFINED_OBJECT, message))
 }

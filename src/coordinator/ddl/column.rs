@@ -170,6 +170,9 @@ pub async fn remove(
     {
         return Err(fill::partitioned_by(table, &format!("drop column \"{name}\"")));
     }
+    if !cascade {
+        super::expiry::check_unused(table, position)?;
+    }
     let node = Node::Column(table.id.0, table.columns[position].id);
     edit_catalog(execution, |edit| edit.drop_objects(&[node], cascade)).await?;
     // Without the column it may have the shape of a key-value table.
@@ -298,7 +301,10 @@ pub async fn check_nullability(
         let message = format!("column \"{}\" is in a primary key", column.name);
         return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
-    if !not_null || column.not_null {
+    if !not_null {
+        return super::publishing::check_may_be_null(table, position);
+    }
+    if column.not_null {
         return Ok(());
     }
     if table.is_multi() {

@@ -39,6 +39,7 @@ pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Resul
 /// Puts a changed description in place of the old one.
 pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<Arc<Table>> {
     check_writers_cope(&execution.connection.catalog(), &table)?;
+    super::expiry::check(&table)?;
     if table.needs_recent_sql() {
         execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
     }

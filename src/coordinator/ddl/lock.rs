@@ -47,6 +47,8 @@ pub async fn lock_for_statement(
 /// An action with SHARE UPDATE EXCLUSIVE runs beside writers, so it may change the table only with `annotate_table`.
 fn mode_of(action: &AlterTable) -> LockMode {
     match action {
+        // The table gets a new version, so no delete under the old options commits afterwards.
+        AlterTable::SetParameters { set, reset } if super::expiry::is_named(set, reset) => LockMode::ShareRowExclusive,
         AlterTable::ValidateConstraint(_) | AlterTable::SetParameters { .. } | AlterTable::SetReplication { .. } => {
             LockMode::ShareUpdateExclusive
         }

@@ -18,6 +18,7 @@ pub(crate) mod duplicates;
 mod early_sample;
 mod edit;
 pub(crate) mod erase;
+pub(crate) mod expiry;
 pub(crate) mod fill;
 pub(crate) mod from_query;
 mod index;
@@ -29,6 +30,7 @@ mod lock;
 mod not_null;
 mod older_definitions;
 mod paused_lock;
+mod publishing;
 mod quorums;
 mod replication;
 mod restricted;
@@ -119,6 +121,7 @@ async fn attempt(
     temporary::check_no_permanent_users(execution)?;
     access::check_readable_by_all_nodes(execution)?;
     require_application_sql(execution, &before)?;
+    publishing::review(execution, &before, nesting == Nesting::Outermost)?;
     access::audit(execution, define, plan.parsed());
     if let Define::AlterTable { table, actions } = define
         && matches!(actions[..], [AlterTable::SetReplication { .. }])

@@ -62,6 +62,7 @@ pub async fn start(
             .with_hint("Try again when SHOW JOBS lists fewer."));
     }
     definition::check_indexes_built(table)?;
+    definition::check_mode(&catalog, table, replication.mode)?;
     let mut changed = definition::changed(&catalog, table, multi)?;
     if changed.needs_multi_leader_checks() {
         core.shard.router().require_feature(Feature::MultiLeaderChecks)?;

@@ -16,7 +16,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, DeclaredType, TypeKind},
     },
-    catalog::{Address, Catalog, ForeignKey, Index, Node, Sequence, Table, recorded::unenforced_keys_to},
+    catalog::{Address, Catalog, ForeignKey, Index, Node, Sequence, Table, publication, recorded::unenforced_keys_to},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
     sql::{
@@ -191,6 +191,9 @@ fn check_changeable(catalog: &Catalog, table: &Table, position: usize, change: &
             (Node::Object(oid), _) if catalog.routine(oid).is_some() => "a function or procedure",
             (Node::Object(oid), _) if table.triggers.iter().any(|trigger| trigger.oid == oid) => "a trigger definition",
             (Node::Object(oid), _) if catalog.policies().any(|(_, policy)| policy.oid == oid) => "a policy definition",
+            (Node::Object(oid), _) if publication::all(catalog).any(|it| it.parts().any(|part| part == oid)) => {
+                "a publication"
+            }
             _ => continue,
         };
         let error =

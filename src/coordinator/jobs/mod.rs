@@ -69,11 +69,11 @@ const CATALOG_LOCKED: &str = "a schema change is open";
 /// Longer than a move keeps a multi-leader keyspace closed.
 const REOPEN_AFTER: Duration = Duration::from_secs(4);
 
-/// Starts the partition jobs of a core; they run until it stops.
-pub fn start_partition_jobs(core: &Rc<Core>) {
+/// Starts the partition jobs of a core; they run until it stops. They also call `on_poll`, for jobs that need no timer while idle.
+pub fn start_partition_jobs(core: &Rc<Core>, on_poll: impl Fn(&Rc<Core>) + 'static) {
     let env = core.shard.env();
     env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(core))).detach();
-    env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core), on_poll)).detach();
     env.spawn(TaskClass::Background, replication::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, temporary::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, outcomes::run(Rc::downgrade(core))).detach();
@@ -96,9 +96,10 @@ fn led_here(core: &Core, tablet: TabletId) -> Option<Transactions> {
 }
 
 /// A task of its own, so that a long copy does not keep the writers of another tablet waiting.
-async fn clean_tablets(core: Weak<Core>) {
+async fn clean_tablets(core: Weak<Core>, on_poll: impl Fn(&Rc<Core>)) {
     let mut turn = Turn::default();
     while let Some(core) = running(&core) {
+        on_poll(&core);
         for tablet in core.shard.tablets().due(&mut turn) {
             let Some(cached) = led_here(&core, tablet).map(|led| led.ownership_now()) else { continue };
             let client = TabletClient { core: &core, tablet };

@@ -6,6 +6,7 @@ use crate::{
     catalog::{
         Catalog, Engine, Replication, Role, SQL_KEYSPACE, Table, TableKind, auto,
         dump_tools::{DUMPALL_VERSION, DumpTool, MEMBERSHIP, has_options},
+        expiry, publication,
     },
     error::Error,
     sql::names::quote,
@@ -23,7 +24,10 @@ fn listed(names: &[String]) -> String {
 /// Prepares a new session of pg_dump or pg_dumpall for the options that PostgreSQL 15 lacks.
 pub fn greet(connection: &mut Connection) {
     match DumpTool::of(|name| connection.settings.get(name)) {
-        Some(DumpTool::Dump) => warn_of_tables(connection),
+        Some(DumpTool::Dump) => {
+            warn_of_tables(connection);
+            warn_of_options(connection);
+        }
         Some(DumpTool::All15) => warn_of_memberships(connection),
         Some(DumpTool::All16) => connection.settings.show_as("server_version", VERSION_WITH_OPTIONS),
         None => {}
@@ -62,6 +66,22 @@ fn warn_of_tables(connection: &mut Connection) {
             .with_detail("Multi-leader tables lose their CRDT types and siblings, and are read outside the snapshot.");
     }
     connection.warning(warning);
+}
+
+fn warn_of_options(connection: &mut Connection) {
+    let (catalog, database) = (connection.catalog(), connection.database);
+    let tables = Vec::from_iter(expiry::tables(&catalog).filter_map(|(table, _)| {
+        let schema = catalog.schema(table.schema).filter(|schema| schema.database == database)?;
+        Some(format!("{}.{}", quote(&schema.name), quote(&table.name)))
+    }));
+    let publications = publication::of_database(&catalog, database).filter(|it| it.has_generated_columns);
+    let publications = Vec::from_iter(publications.map(|it| quote(&it.name)));
+    for (option, names) in [(expiry::TTL, tables), ("publish_generated_columns", publications)] {
+        if !names.is_empty() {
+            let message = format!("pg_dump leaves out the option {option} of {}", listed(&names));
+            connection.warning(Error::new(SqlState::WARNING, message).with_hint("distdb dump keeps it."));
+        }
+    }
 }
 
 fn warn_of_memberships(connection: &mut Connection) {

@@ -12,7 +12,7 @@ use crate::{
         value::Value,
         write::check_key_bytes,
     },
-    catalog::{Catalog, Keyspace, StoredSetting, Table, TableKind},
+    catalog::{Catalog, Keyspace, StoredSetting, Table, TableKind, TriggerEvent, publication::check_change},
     coordinator::{Field, TableName, UNIX_TO_2000_MICROS},
     error::{Error, Result},
     kv::records::bucket_tablets,
@@ -64,6 +64,9 @@ impl Shape {
         }
         // The fields of a composite type may be domains.
         let has_rules = table.needs_pipeline()
+            || [TriggerEvent::Update, TriggerEvent::Delete]
+                .iter()
+                .any(|it| check_change(&catalog, &table, *it).is_err())
             || table
                 .live_columns()
                 .any(|(_, it)| it.identity.is_some_and(|it| it.always) || it.data_type.kind.is_row());

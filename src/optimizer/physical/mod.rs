@@ -18,6 +18,7 @@ mod nested;
 mod partitioning;
 mod past;
 mod per_row;
+mod row_ids;
 mod row_order;
 mod run_condition;
 mod runtime_filter;
@@ -160,7 +161,7 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
             }
             let below = match RunCondition::of(&input, &predicate) {
                 Some(condition) => condition.placed(*input, next(), known),
-                None => placed_in_order(*input, next(), known),
+                None => row_ids::placed(&input, &predicate).unwrap_or_else(|| placed_in_order(*input, next(), known)),
             };
             let below = if predicate.iter().any(needs_coordinator) { gathered(below, None) } else { below };
             let checks = below.rows() * predicate.len() as f64 * cost::CHECK;

@@ -49,6 +49,9 @@ pub(in crate::sql) fn check_transfer(
         return Ok(());
     }
     scope.require_member(catalog, owner)?;
+    if let Some(found) = crate::catalog::publication::by_oid(catalog, object.oid()) {
+        return crate::sql::edit::publication::check_new_owner(catalog, found, owner);
+    }
     match catalog.parent_of(object) {
         Some(schema @ Object::Schema(_)) => catalog.require(owner, schema, Privileges::CREATE),
         Some(database) => catalog.require(actor, database, Privileges::CREATE),

@@ -52,6 +52,7 @@ pub(super) fn alter(edit: &mut Edit<'_>, name: &RoleName, options: &RoleOptions)
     if role.is_superuser || options.is_superuser.is_some() {
         require_superuser(edit, "alter")?;
     }
+    check_not_replicating(edit, role.id, "alter")?;
     let is_only_password = *options == RoleOptions { password: options.password.clone(), ..RoleOptions::default() };
     if role.id != edit.scope.actor.role || !is_only_password {
         require_createrole(edit, "permission denied to alter role")?;
@@ -93,6 +94,12 @@ fn set_options(edit: &mut Edit<'_>, role: &mut Role, options: &RoleOptions) -> R
         }
         // It bypasses as a superuser, and dumps of other servers set the attribute.
         role.bypasses_row_security = bypasses && role.id != RoleId::ADMINISTRATOR;
+    }
+    if let Some(replicates) = options.can_replicate.filter(|it| *it != role.can_replicate) {
+        if !edit.catalog.roles().is_superuser(edit.scope.actor.role) {
+            return Err(denied("must be superuser to change replication attribute"));
+        }
+        role.can_replicate = replicates && role.id != RoleId::ADMINISTRATOR;
     }
     match options.connection_limit {
         Some(limit @ ..-1) => {
@@ -154,6 +161,7 @@ pub(super) fn rename(edit: &mut Edit<'_>, name: &str, new_name: &str) -> Result<
     if role.is_superuser {
         require_superuser(edit, "rename")?;
     }
+    check_not_replicating(edit, role.id, "rename")?;
     require_createrole(edit, "permission denied to rename role")?;
     let id = role.id;
     edit.catalog.roles_mut().edit(id, |role| role.name = new_name.into());
@@ -184,6 +192,7 @@ pub(super) fn remove(edit: &mut Edit<'_>, names: &[String], if_exists: bool) -> 
             let message = format!("cannot drop role {name} because it is required by the database system");
             return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
+        check_not_replicating(edit, role.id, "drop")?;
         owners::check_unused(&edit.catalog, &role)?;
         edit.catalog.roles_mut().remove(role.id);
         edit.catalog.set_comment(crate::catalog::Address::of(role.id.0), None);
@@ -268,6 +277,8 @@ fn require_admin(edit: &Edit<'_>, group: RoleId) -> Result<()> {
     if roles.is_superuser(group) {
         return require_superuser(edit, "alter");
     }
+    // A member could SET ROLE to any of them.
+    roles.memberships(group).into_iter().try_for_each(|role| check_not_replicating(edit, role, "change members of"))?;
     if roles.is_admin_of(actor, group) {
         return Ok(());
     }
@@ -278,6 +289,15 @@ fn require_superuser(edit: &Edit<'_>, verb: &str) -> Result<()> {
     match edit.catalog.roles().is_superuser(edit.scope.actor.role) {
         true => Ok(()),
         false => Err(denied(format!("must be superuser to {verb} superusers"))),
+    }
+}
+
+/// A role with REPLICATION reads past all grants and policies, so only a superuser may control it.
+fn check_not_replicating(edit: &Edit<'_>, role: RoleId, verb: &str) -> Result<()> {
+    let roles = edit.catalog.roles();
+    match roles.get(role).is_some_and(|role| role.can_replicate) && !roles.is_superuser(edit.scope.actor.role) {
+        true => Err(denied(format!("must be superuser to {verb} replication roles"))),
+        false => Ok(()),
     }
 }
 

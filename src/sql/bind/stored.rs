@@ -50,6 +50,8 @@ pub enum Purpose {
     IndexKey,
     IndexPredicate,
     TriggerWhen,
+    /// WHERE of a table in a publication.
+    RowFilter,
     /// USING of ALTER COLUMN TYPE.
     Transform,
 }
@@ -63,6 +65,7 @@ impl Purpose {
             Purpose::IndexKey => "index expression",
             Purpose::IndexPredicate => "index predicate",
             Purpose::TriggerWhen => "trigger WHEN condition",
+            Purpose::RowFilter => "publication WHERE expression",
             Purpose::Transform => "transform expression",
         }
     }
@@ -71,7 +74,7 @@ impl Purpose {
     fn condition_of(self) -> Option<&'static str> {
         match self {
             Purpose::Check => Some("CHECK"),
-            Purpose::IndexPredicate => Some("WHERE"),
+            Purpose::IndexPredicate | Purpose::RowFilter => Some("WHERE"),
             Purpose::TriggerWhen => Some("WHEN"),
             _ => None,
         }
@@ -80,7 +83,7 @@ impl Purpose {
     fn require_immutable(self, bound: &Expr) -> Result<()> {
         let message = match self {
             Purpose::Generated => "generation expression is not immutable".to_owned(),
-            Purpose::IndexKey | Purpose::IndexPredicate => {
+            Purpose::IndexKey | Purpose::IndexPredicate | Purpose::RowFilter => {
                 format!("functions in {} must be marked IMMUTABLE", self.name())
             }
             _ => return Ok(()),

@@ -46,6 +46,7 @@ impl CatalogEdit for AlterObject {
                 let old = edit.catalog.database_by_id(id).map_or(Database::new(id, name), |it| Database::clone(it));
                 rename_database(edit, Database { name: name.clone(), ..old })
             }
+            (Action::Rename(name), Object::Publication(_)) => super::publication::rename(edit, oid, name),
             (Action::Rename(name), Object::Schema(id)) => rename_schema(edit, id, name),
             (Action::Rename(name), _) => rename(edit, object, name),
             (_, _) if object.oid() != oid => self.refuse_for_index(edit),

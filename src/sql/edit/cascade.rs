@@ -8,7 +8,7 @@ use crate::{
         sqlstate::SqlState,
         types::TypeKind,
     },
-    catalog::{Acl, Address, Catalog, DependencyKind, Edge, Node, Object, Table, TypeDefinition},
+    catalog::{Acl, Address, Catalog, DependencyKind, Edge, Node, Object, Table, TypeDefinition, publication},
     error::{Error, Result},
     sql::deparse::Names,
 };
@@ -185,6 +185,9 @@ fn remove(catalog: &mut Catalog, node: Node) {
         (Some(holder), _) if catalog.table(TableId(holder)).is_some() => {
             edit_table(catalog, TableId(holder), |table| remove_from_table(table, node));
         }
+        (Some(holder), Node::Object(part)) if publication::by_oid(catalog, holder).is_some() => {
+            publication::remove_part(catalog, part);
+        }
         (Some(holder), _) => {
             remove_from_view(catalog, holder, node);
             remove_from_type(catalog, holder, node);
@@ -234,6 +237,7 @@ fn remove_from_table(table: &mut Table, node: Node) {
         }
         Node::Column(_, ColumnId(id)) => {
             let Some(column) = table.columns.get_mut(usize::from(id)) else { return };
+            table.expiry.take_if(|expiry| expiry.column == column.id);
             column.name = dropped_name(id);
             (column.dropped, column.not_null) = (true, false);
             (column.default, column.generated, column.identity, column.domain) = (None, None, None, None);

@@ -2,7 +2,7 @@
 
 use crate::{
     base::ids::{ColumnId, TableId},
-    catalog::{Address, Node, Object, PartKind, Relation, TypeDefinition},
+    catalog::{Address, Node, Object, PartKind, Relation, TypeDefinition, publication},
     sql::deparse::Names,
 };
 
@@ -40,6 +40,13 @@ fn object(names: Names<'_>, oid: u32) -> String {
             PartKind::Statistics => format!("statistics object {}", part.name),
             PartKind::Constraint if catalog.user_type(holder).is_some() => format!("constraint {}", part.name),
             PartKind::Key | PartKind::Constraint => format!("constraint {} on {}", part.name, object(names, holder)),
+            PartKind::Published => {
+                let found = publication::by_oid(catalog, holder);
+                let tables = found.into_iter().flat_map(|it| &it.listed).map(|it| (it.oid, it.table.0));
+                let schemas = found.into_iter().flat_map(|it| &it.schemas).map(|it| (it.oid, it.schema.0));
+                let member = tables.chain(schemas).find(|(part, _)| *part == oid).map_or(0, |(_, member)| member);
+                format!("publication of {} in {}", object(names, member), object(names, holder))
+            }
             PartKind::Policy => format!("policy {} on {}", part.name, object(names, holder)),
             PartKind::Trigger => format!("trigger {} on {}", part.name, object(names, holder)),
         };
@@ -53,7 +60,9 @@ fn object(names: Names<'_>, oid: u32) -> String {
             catalog.schema_and_name(oid).map(|(schema, name)| names.qualified(schema, name, names.is_searched(schema)))
         }
         Object::Collation(_) => catalog.collation(oid).map(|found| names.collation(found.number)),
-        Object::Database(_) | Object::Schema(_) | Object::Extension(_) => catalog.name_of(found).map(str::to_owned),
+        Object::Database(_) | Object::Schema(_) | Object::Extension(_) | Object::Publication(_) => {
+            catalog.name_of(found).map(str::to_owned)
+        }
     };
     format!("{} {}", catalog.kind_name(found), name.unwrap_or_default())
 }

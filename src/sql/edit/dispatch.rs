@@ -53,6 +53,7 @@ fn executable(statement: &EditStatement) -> &dyn CatalogEdit {
         Edit::CreateTrigger(node) => &**node,
         Edit::CreateView(node) => &**node,
         Edit::DefinePolicy(node) => &**node,
+        Edit::DefinePublication(node) => &**node,
         Edit::DropAbsent(node) => &**node,
         Edit::DropDatabaseByForce(node) => &**node,
         Edit::DropObjects(node) => &**node,

@@ -68,8 +68,9 @@ impl DropObjects {
         }
         let object = edit.finder().owning_object(oid)?;
         // The owner of a schema may drop whatever is in it.
-        let schema =
-            catalog.parent_of(object).filter(|_| ![Kind::Schema, Kind::Trigger, Kind::Policy].contains(&self.kind));
+        let schema = catalog
+            .parent_of(object)
+            .filter(|_| ![Kind::Schema, Kind::Publication, Kind::Trigger, Kind::Policy].contains(&self.kind));
         if !schema.is_some_and(|schema| catalog.is_owned_by(schema, edit.role())) {
             edit.require_owner(object)?;
         }

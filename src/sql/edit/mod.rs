@@ -14,6 +14,7 @@ pub mod drop;
 pub mod extension;
 pub mod from_query;
 mod policy;
+pub mod publication;
 pub mod schema;
 pub mod settings;
 mod statistics;

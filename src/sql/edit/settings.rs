@@ -79,6 +79,7 @@ impl AlterSettings {
                 Err(Error::new(SqlState::RESERVED_NAME, format!("role name \"{}\" is reserved", role.name)))
             }
             _ if role.is_superuser && !is_superuser => denied("must be superuser to alter superusers"),
+            _ if role.can_replicate && !is_superuser => denied("must be superuser to alter replication roles"),
             _ if !is_superuser && !can_create_roles && role.id != own => denied("permission denied"),
             _ => Ok((Some(role.id), database)),
         }

@@ -512,10 +512,13 @@ fn scan(scan: &Scan) -> Shown {
             let backward = if scan.reverse { "Backward " } else { "" };
             format!("Index {only}Scan {backward}using {index} on {}", table.name)
         }
+        None if !scan.bounds.is_empty() => format!("Tid Scan on {}", table.name),
         None => format!("Seq Scan on {}", table.name),
     };
     let mut details = Vec::new();
-    details.extend(bounds_text(table, scan.index, &scan.bounds).map(|text| ("Index Cond", Detail::Text(text))));
+    // A hidden row id has no name to show.
+    let condition = bounds_text(table, scan.index, &scan.bounds).filter(|text| !text.is_empty());
+    details.extend(condition.map(|text| ("Index Cond", Detail::Text(text))));
     details.extend(scan.rows_per_key.iter().map(|count| ("Rows per Key", Detail::Text(expression(count, &[])))));
     let mut names: Vec<String> = scan.columns.iter().map(|&position| column_name(table, position)).collect();
     details.extend(scan.filter.iter().map(|filter| ("Filter", Detail::Text(expression(filter, &names)))));

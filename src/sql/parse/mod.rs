@@ -35,6 +35,7 @@ pub(crate) mod objects;
 mod operand;
 pub(crate) mod plpgsql;
 mod policy;
+mod publication;
 mod query_syntax;
 pub(crate) mod reader;
 mod rewrite;

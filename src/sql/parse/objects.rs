@@ -26,7 +26,6 @@ const ABSENT: &[&str] = &[
     "DROP EVENT TRIGGER",
     "DROP FOREIGN DATA WRAPPER",
     "DROP FOREIGN TABLE",
-    "DROP PUBLICATION",
     "DROP RULE",
     "DROP SERVER",
     "DROP SUBSCRIPTION",
@@ -63,7 +62,7 @@ fn kind(reader: &mut Reader<'_, '_>) -> Option<Kind> {
 /// The name of an object of a kind.
 pub(super) fn target(reader: &mut Reader<'_, '_>, kind: Kind) -> Result<Target> {
     match kind {
-        Kind::Schema | Kind::Database | Kind::Extension | Kind::Role => {
+        Kind::Schema | Kind::Database | Kind::Extension | Kind::Publication | Kind::Role => {
             Ok(Target::named(kind, QualifiedName::plain(reader.identifier()?)))
         }
         Kind::Function | Kind::Procedure | Kind::Routine => {
@@ -181,7 +180,7 @@ fn alter(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
     let is_in_schema = !matches!(kind, Kind::Schema | Kind::Database | Kind::Trigger | Kind::Policy);
     let action = if kind != Kind::Extension && reader.accept_all(&["rename", "to"]) {
         Action::Rename(reader.identifier()?)
-    } else if is_in_schema && reader.accept_all(&["set", "schema"]) {
+    } else if is_in_schema && kind != Kind::Publication && reader.accept_all(&["set", "schema"]) {
         Action::SetSchema(reader.identifier()?)
     } else if is_in_schema && kind != Kind::Extension && reader.accept_all(&["owner", "to"]) {
         Action::SetOwner(role_name(reader)?)
@@ -233,8 +232,8 @@ fn comment(reader: &mut Reader<'_, '_>) -> Result<Tree> {
     let Some(kind) = kind(reader) else {
         return match reader.peek(0) {
             word @ ("access" | "aggregate" | "cast" | "conversion" | "event" | "foreign" | "language" | "large"
-            | "operator" | "procedural" | "publication" | "rule" | "server" | "subscription" | "tablespace"
-            | "text" | "transform") => {
+            | "operator" | "procedural" | "rule" | "server" | "subscription" | "tablespace" | "text"
+            | "transform") => {
                 Err(Error::unsupported(format_args!("COMMENT ON {}", word.to_uppercase())).with_hint("Leave it out."))
             }
             _ => reader.here(),

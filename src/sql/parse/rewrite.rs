@@ -217,6 +217,7 @@ impl Rewriter<'_> {
     fn begins_query(&self) -> bool {
         match self.behind(1) {
             _ if self.first() == "reindex" => false,
+            "for" if (self.behind(4), self.behind(3)) == ("create", "publication") => false,
             "(" | ")" | "union" | "intersect" | "except" | "all" | "distinct" | "as" | "for" => true,
             "into" => false,
             _ if [2, 4].into_iter().any(|at| (self.behind(at + 1), self.behind(at)) == ("insert", "into")) => true,

@@ -129,11 +129,9 @@ fn option(reader: &mut Reader<'_, '_>, options: &mut RoleOptions, is_new: bool) 
         ("createrole", _) => options.can_create_roles = Some(is_on),
         ("createdb", _) => options.can_create_databases = Some(is_on),
         ("login", _) => options.can_log_in = Some(is_on),
-        // It adds nothing to the rights of a superuser. `pg_dumpall` writes it so for the first one.
-        ("replication", true) if options.is_superuser == Some(true) => {}
         ("bypassrls", _) => options.bypasses_row_security = Some(is_on),
-        ("replication", false) => {}
-        ("replication" | "unencrypted" | "sysid", true) => {
+        ("replication", _) => options.can_replicate = Some(is_on),
+        ("unencrypted" | "sysid", true) => {
             let error = Error::unsupported(format_args!("the role option {}", attribute.to_uppercase()));
             return Err(error.with_hint("Leave it out."));
         }

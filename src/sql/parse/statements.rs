@@ -18,6 +18,7 @@ const GROUPS: &[Group] = &[
     super::routine::statement,
     super::trigger::statement,
     super::policy::statement,
+    super::publication::statement,
     super::table::statement,
 ];
 

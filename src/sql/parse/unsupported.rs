@@ -15,7 +15,7 @@ const OBJECTS: &[(&str, &str)] = &[
     ("event trigger|rule", "Use a view, or a trigger on a table."),
     ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
     ("extension|aggregate|operator|cast|conversion|language", NO_OBJECTS),
-    ("publication|subscription|server|foreign table|foreign data wrapper|transform|access method", NO_OBJECTS),
+    ("subscription|server|foreign table|foreign data wrapper|transform|access method", NO_OBJECTS),
     ("text search parser|text search template|large object", NO_OBJECTS),
 ];
 

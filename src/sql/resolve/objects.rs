@@ -132,6 +132,10 @@ impl Finder<'_> {
                 let found = schemas.find_map(|schema| crate::catalog::collation::named(catalog, schema, name));
                 found.ok_or_else(|| missing(SqlState::UNDEFINED_OBJECT))?.oid
             }
+            Kind::Publication => {
+                let found = crate::catalog::publication::named(catalog, session.database, name);
+                found.ok_or_else(|| missing(SqlState::UNDEFINED_OBJECT))?.oid
+            }
             Kind::Role => find_role(catalog, name, session.actor.session_name)?.id.0,
         };
         Ok(Address::of(oid))

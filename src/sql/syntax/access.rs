@@ -118,6 +118,7 @@ pub struct RoleOptions {
     pub can_create_databases: Option<bool>,
     pub can_log_in: Option<bool>,
     pub bypasses_row_security: Option<bool>,
+    pub can_replicate: Option<bool>,
     /// -1 is no limit.
     pub connection_limit: Option<i32>,
     pub valid_until: Option<String>,

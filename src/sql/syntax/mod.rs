@@ -11,6 +11,7 @@ pub mod name;
 pub mod objects;
 pub mod policy;
 pub mod program;
+pub mod publication;
 pub mod routine;
 pub mod sequence;
 pub mod settings;

@@ -94,11 +94,12 @@ pub enum AlterTable {
     /// FORCE or NO FORCE ROW LEVEL SECURITY.
     ForceRowSecurity(bool),
     SetOwner(RoleId),
-    /// CLUSTER ON and REPLICA IDENTITY USING INDEX, which change nothing once the index is found.
-    RequireIndex {
-        name: String,
-        unique: bool,
-    },
+    /// CLUSTER ON, which changes nothing once the index is found.
+    RequireIndex(String),
+    /// REPLICA IDENTITY with DEFAULT, FULL or NOTHING.
+    SetReplicaIdentity(crate::catalog::publication::ReplicaIdentity),
+    /// REPLICA IDENTITY USING INDEX.
+    SetIdentityIndex(String),
     /// A LIKE clause of CREATE TABLE, whose columns begin at position `first`.
     Like {
         source: TableId,

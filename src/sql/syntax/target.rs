@@ -25,6 +25,7 @@ pub enum Kind {
     Database,
     Extension,
     Statistics,
+    Publication,
     Column,
     Constraint,
     Role,
@@ -44,7 +45,7 @@ impl Kind {
 }
 
 /// Each kind with its words, and its tags for DROP and ALTER.
-pub const KINDS: [(Kind, &str, &str, &str); 22] = [
+pub const KINDS: [(Kind, &str, &str, &str); 23] = [
     (Kind::Table, "table", "DROP TABLE", "ALTER TABLE"),
     (Kind::View, "view", "DROP VIEW", "ALTER VIEW"),
     (Kind::MaterializedView, "materialized view", "DROP MATERIALIZED VIEW", "ALTER MATERIALIZED VIEW"),
@@ -69,6 +70,7 @@ pub const KINDS: [(Kind, &str, &str, &str); 22] = [
     (Kind::Database, "database", "DROP DATABASE", "ALTER DATABASE"),
     (Kind::Extension, "extension", "DROP EXTENSION", "ALTER EXTENSION"),
     (Kind::Statistics, "statistics", "DROP STATISTICS", "ALTER STATISTICS"),
+    (Kind::Publication, "publication", "DROP PUBLICATION", "ALTER PUBLICATION"),
     (Kind::Column, "column", "", ""),
     (Kind::Constraint, "constraint", "", ""),
     (Kind::Role, "role", "", ""),

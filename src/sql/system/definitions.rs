@@ -49,6 +49,8 @@ pub enum StoredAt {
     /// The conditions of a policy.
     PolicyUsing(u32),
     PolicyCheck(u32),
+    /// WHERE of a table in a publication.
+    RowFilter(u32),
 }
 
 const RULE_START: &str = "({QUERY ";
@@ -65,6 +67,7 @@ impl fmt::Display for StoredAt {
             StoredAt::Arguments(oid) => write!(f, "{{ARGUMENTS {oid}}}"),
             StoredAt::PolicyUsing(oid) => write!(f, "{{POLICYUSING {oid}}}"),
             StoredAt::PolicyCheck(oid) => write!(f, "{{POLICYCHECK {oid}}}"),
+            StoredAt::RowFilter(oid) => write!(f, "{{ROWFILTER {oid}}}"),
             StoredAt::Query(oid) => write!(f, "{{QUERY {oid}}}"),
         }
     }
@@ -86,6 +89,7 @@ impl StoredAt {
             "CONDITION" => StoredAt::Condition(oid),
             "ARGUMENTS" => StoredAt::Arguments(oid),
             "QUERY" => StoredAt::Query(oid),
+            "ROWFILTER" => StoredAt::RowFilter(oid),
             "POLICYUSING" => StoredAt::PolicyUsing(oid),
             "POLICYCHECK" => StoredAt::PolicyCheck(oid),
             _ => return None,
@@ -108,6 +112,7 @@ impl StoredAt {
                 let TypeDefinition::Domain(domain) = &found.definition else { return None };
                 Some(expression(viewer, domain.default.as_ref()?, Row::None, Some(domain.base.data_type), pretty))
             }
+            StoredAt::RowFilter(oid) => super::publications::filter(viewer, oid, pretty),
             StoredAt::Check(oid) => check(viewer, &constraints::find(viewer, oid)?, pretty),
             StoredAt::IndexKeys(oid) => {
                 let (table, index) = index(oid)?;

@@ -47,6 +47,7 @@ const SEARCH_DICTIONARY: u32 = 3600;
 const SEARCH_CONFIGURATION: u32 = 3602;
 const SEARCH_TEMPLATE: u32 = 3764;
 const STATISTICS: u32 = 3381;
+const PUBLICATION: u32 = 6104;
 const PLPGSQL_EXTENSION_OID: u32 = 13_560;
 /// The comment that pg_dump expects of a schema `public` that was never changed.
 const PUBLIC_SCHEMA_COMMENT: &str = "standard public schema";
@@ -69,6 +70,9 @@ fn place(viewer: &Viewer<'_>, address: Address) -> Option<Place> {
     let oid = address.oid;
     let catalog = match viewer.catalog.object(oid) {
         Some(Object::Database(_)) => return None,
+        Some(Object::Publication(_)) => {
+            super::publications::all(viewer).any(|it| it.oid == oid).then_some(PUBLICATION)?
+        }
         Some(Object::Schema(id)) => viewer.has_schema(id).then_some(NAMESPACE)?,
         Some(_) if !viewer.has_schema(viewer.catalog.schema_and_name(oid)?.0) => return None,
         Some(Object::Type(_)) if address.column.is_none() => TYPE,

@@ -21,6 +21,7 @@ pub(crate) mod information;
 pub mod lookup;
 mod policies;
 pub(crate) mod privileges;
+mod publications;
 pub mod relations;
 mod roles;
 pub(crate) mod routines;
@@ -76,6 +77,7 @@ const PROVIDERS: &[&[Provider]] = &[
     information::types::ROWS,
     information::usage::ROWS,
     policies::ROWS,
+    publications::ROWS,
     relations::ROWS,
     roles::ROWS,
     statistics::ROWS,

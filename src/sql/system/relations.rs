@@ -10,7 +10,10 @@ use super::{
 };
 use crate::{
     base::{ids::RoleId, value::Value},
-    catalog::{Catalog, Index, IndexState, Object, Schema, Sequence, Table, TableKind, View},
+    catalog::{
+        Catalog, Index, IndexState, Object, Schema, Sequence, Table, TableKind, View, expiry,
+        publication::ReplicaIdentity,
+    },
 };
 use std::borrow::Cow;
 
@@ -68,7 +71,7 @@ fn class_row(viewer: &Viewer<'_>, class: &Class<'_>) -> Row {
         relkind: class.kind(),
         relnatts: class.attributes().len(),
         relispopulated: true,
-        relreplident: if matches!(class.source, Source::Table(_)) { 'd' } else { 'n' },
+        relreplident: if let Source::Table(table) = class.source { table.replica_identity.letter() } else { 'n' },
         relacl: object.filter(|_| !matches!(class.kind(), 'i' | 'c')).map(|object| viewer.acl(object)),
     };
     let size = |table: &Table, is_index| match catalog.statistics(table) {
@@ -86,7 +89,7 @@ fn class_row(viewer: &Viewer<'_>, class: &Class<'_>) -> Row {
             relrowsecurity: table.row_security.is_enabled,
             relforcerowsecurity: table.row_security.is_forced,
             relispopulated: catalog.materialized_view(table.id).is_none_or(|view| view.is_populated),
-            reloptions: non_empty(&table.parameters),
+            reloptions: table_options(viewer, table),
         }),
         Source::Index(table, index) => size(table, true)
             .and(row! { relam: types::method_oid(index.method_name()), reloptions: non_empty(&index.parameters) }),
@@ -98,6 +101,12 @@ fn class_row(viewer: &Viewer<'_>, class: &Class<'_>) -> Row {
         }
         Source::System(_) | Source::Composite(_) => Row::default(),
     })
+}
+
+/// PostgreSQL would refuse a dump that has the options of row expiry.
+fn table_options(viewer: &Viewer<'_>, table: &Table) -> Option<Vec<String>> {
+    let own = expiry::options(table).into_iter().filter(|_| viewer.dump_tool().is_none());
+    non_empty(table.parameters.iter().cloned().chain(own.map(|(name, value)| format!("{name}={value}"))))
 }
 
 fn has_indexes(table: &Table) -> bool {
@@ -147,6 +156,7 @@ fn index_row(viewer: &Viewer<'_>, table: &Table, index: &Index) -> Row {
     indisexclusion: index.exclusion.is_some(),
             indnullsnotdistinct: index.nulls_not_distinct,
             indisprimary: index.primary,
+            indisreplident: table.replica_identity == ReplicaIdentity::Index(index.oid),
             indimmediate: !index.deferral.is_deferrable(),
             indisvalid: index.state.is_built(),
             indisready: index.state != IndexState::Invalid,

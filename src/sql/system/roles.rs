@@ -50,7 +50,7 @@ fn settings(viewer: &Viewer<'_>, role: &Role) -> Option<Vec<String>> {
 }
 
 fn role(viewer: &Viewer<'_>, role: &Role) -> Row {
-    // PostgreSQL's first superuser has REPLICATION and BYPASSRLS. No other role can get REPLICATION here.
+    // PostgreSQL's first superuser has REPLICATION and BYPASSRLS.
     let is_administrator = role.id == RoleId::ADMINISTRATOR;
     row! {
         oid: role.id,
@@ -60,7 +60,7 @@ fn role(viewer: &Viewer<'_>, role: &Role) -> Row {
         rolcreaterole: role.can_create_roles,
         rolcreatedb: role.can_create_databases,
         rolcanlogin: role.can_log_in,
-        rolreplication: is_administrator,
+        rolreplication: is_administrator || role.can_replicate,
         rolbypassrls: is_administrator || role.bypasses_row_security,
         rolconnlimit: role.connection_limit.map_or(-1, |limit| limit as i32),
         rolpassword: HIDDEN,
@@ -75,7 +75,7 @@ fn users(viewer: &Viewer<'_>, password: fn(&Role) -> Option<String>) -> Vec<Row>
             usesysid: role.id,
             usecreatedb: role.can_create_databases,
             usesuper: role.is_superuser,
-            userepl: role.id == RoleId::ADMINISTRATOR,
+            userepl: role.id == RoleId::ADMINISTRATOR || role.can_replicate,
             usebypassrls: role.id == RoleId::ADMINISTRATOR || role.bypasses_row_security,
             passwd: password(role),
             valuntil: role.valid_until.map(Value::Timestamptz),
@@ -137,6 +137,7 @@ fn default_privileges(viewer: &Viewer<'_>) -> Vec<Row> {
                 | ObjectKind::Database
                 | ObjectKind::Extension
                 | ObjectKind::TextSearch
+                | ObjectKind::Publication
                 | ObjectKind::Collation => 'r',
             };
             let (schema, list) = (it.schema.map_or(0, |schema| schema.0), acl::items(viewer.context, &it.acl));

@@ -11,7 +11,7 @@ use crate::{
     },
     catalog::{
         Catalog, Engine, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, Schema, Table, TableKind,
-        auto,
+        auto, expiry,
     },
     error::{Error, Result},
     sql::{builtin::placement, names::quote, utility::Listing},
@@ -67,6 +67,8 @@ fn definition(catalog: &Catalog, schema: &Schema, table: &Table, keyspace: &Keys
     for index in table.indexes.iter().filter(|index| index.constraint && index.declared_placement().is_some()) {
         text += &format!(";\nALTER INDEX {schema}.{} SET (placement = 'global')", quote(&index.name));
     }
+    let identity = super::publications::identity_statement(table, &format!("{schema}.{}", quote(&table.name)));
+    text.extend(identity.map(|statement| format!(";\n{statement}")));
     Ok(text + ";")
 }
 
@@ -114,6 +116,10 @@ fn options(catalog: &Catalog, table: &Table, keyspace: &Keyspace) -> Vec<String>
         Engine::Lsm => {}
         Engine::Memory => options.push("engine = 'memory'".into()),
     }
+    options.extend(expiry::options(table).into_iter().map(|(name, value)| match name {
+        expiry::TTL_PAUSED => format!("{name} = {value}"),
+        _ => format!("{name} = {}", definitions::literal(value)),
+    }));
     options.extend(table.parameters.iter().map(|parameter| parameter.replacen('=', " = ", 1)));
     options
 }

@@ -444,6 +444,7 @@ async fn change_children(
     };
     tables_in_use::add(execution.state, reference.child.id);
     let event = if assigned.is_empty() { TriggerEvent::Delete } else { TriggerEvent::Update };
+    crate::catalog::publication::check_change(&execution.connection.catalog(), &rules.table, event)?;
     begin_change(execution, pipeline, &rules, event, &assigned).await?;
     let stage = Stage::new(execution, pipeline, &rules, event, &assigned);
     let defaults = match action {

@@ -2,7 +2,10 @@
 
 use crate::{
     base::{ids::TableId, sqlstate::SqlState},
-    catalog::{Catalog, IndexPlacement, IndexState, MultiOptions, Table, index_keyspace},
+    catalog::{
+        Catalog, IndexPlacement, IndexState, MultiOptions, ReplicationMode, Table, index_keyspace, publication,
+        replacement,
+    },
     cluster::Topology,
     coordinator::jobs::home,
     error::{Error, Result},
@@ -12,6 +15,12 @@ use crate::{
 /// The table with these multi-leader options or none, still in its old keyspace and storage.
 pub fn changed(catalog: &Catalog, table: &Table, multi: Option<&MultiOptions>) -> Result<Table> {
     check_movable(catalog, table)?;
+    // The table may have been published since its job began.
+    if let Some(target) =
+        replacement::pending_for(catalog, table.id).and_then(|it| catalog.keyspace(it.hidden.keyspace))
+    {
+        check_mode(catalog, table, target.replication.mode)?;
+    }
     let mut changed = table.clone();
     match (table.is_multi(), multi) {
         (false, Some(options)) => {
@@ -31,6 +40,22 @@ pub fn changed(catalog: &Catalog, table: &Table, multi: Option<&MultiOptions>) -
         multi_rules::check_definition(catalog, &changed)?;
     }
     Ok(changed)
+}
+
+/// Fails if a publication or row expiry keeps a table from a mode.
+pub fn check_mode(catalog: &Catalog, table: &Table, mode: ReplicationMode) -> Result<()> {
+    if mode != ReplicationMode::Raft
+        && let Some(found) = publication::of_table(catalog, table).next()
+    {
+        let reason = format!("it is part of publication \"{}\"", found.name);
+        return Err(refused(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, table, &reason)
+            .with_hint("Only Raft tables can be published. Take it out of the publication first."));
+    }
+    if mode == ReplicationMode::Multi && table.expiry.is_some() {
+        return Err(refused(SqlState::FEATURE_NOT_SUPPORTED, table, "its rows expire")
+            .with_hint("Multi-leader tables have no row expiry. Use RESET (ttl) first."));
+    }
+    Ok(())
 }
 
 /// Fails if an index was declared to have its own keyspace, which the table's new options rule out.

@@ -51,6 +51,8 @@ pub struct Metrics {
     kv_request: Histogram,
     kv_errors: Counter,
     sessions: Gauge,
+    /// For the metrics of single tables, which come and go.
+    pub(in crate::coordinator) registry: ShardRegistry,
 }
 
 impl Metrics {
@@ -65,6 +67,7 @@ impl Metrics {
             kv_request: registry.duration_histogram("distdb_kv_request_seconds", "Time of a key-value request", &[]),
             kv_errors: registry.counter("distdb_kv_errors", "Key-value requests that failed", &[]),
             sessions: registry.gauge("distdb_sessions", "Open sessions", &[]),
+            registry: registry.clone(),
         }
     }
 

@@ -10,7 +10,7 @@ use crate::{
         expr::{
             context::SettingChange,
             kinds::{ANY, BOOL, FLOAT8, INET, INT4, INT8, NAME, NAME_ARRAY, NUMERIC, OID, REGTYPE, TEXT, UUID},
-            registry::{Entry, REPLACED_OVERLOAD, overload, overloaded},
+            registry::{Entry, overload, overloaded},
         },
         settings,
     },
@@ -98,7 +98,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
             overload(245, "inet_server_addr", &[], INET).stable(),
             overload(246, "inet_server_port", &[], INT4).stable(),
             overload(254, "pg_get_partkeydef", &[OID], TEXT).stable(),
-            overload(255, REPLACED_OVERLOAD, &[OID], TEXT).stable(),
+            overload(255, "pg_get_statisticsobjdef_columns", &[OID], TEXT).stable(),
             overload(256, "pg_tablespace_location", &[OID], TEXT).stable(),
         ],
         |_, _| Ok(Value::Null),

@@ -155,7 +155,8 @@ fn check_action(source: &SourceText, table: &Table, action: &AlterTable, span: S
                     | ColumnChange::Nothing
             )
         }
-        AlterTable::SetParameters { .. } | AlterTable::SetOwner(_) | AlterTable::RequireIndex { .. } => true,
+        AlterTable::SetParameters { .. } | AlterTable::SetOwner(_) | AlterTable::RequireIndex(_) => true,
+        AlterTable::SetReplicaIdentity(_) | AlterTable::SetIdentityIndex(_) => true,
         _ => false,
     };
     if table.kind == TableKind::MaterializedView && !suits_view {

@@ -1,7 +1,7 @@
 //! Storage parameters of tables and indexes.
 //!
 //! PostgreSQL's parameters tune its heap pages, vacuum and parallel workers, and change no result. Dumps and pgbench send them,
-//! so they are checked as PostgreSQL checks them and have no effect.
+//! so they are checked as PostgreSQL checks them and have no effect. The options of row expiry travel in the same list.
 
 use super::placement::{self, PlacementOptions};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{IndexMethod, IndexPlacement, index_keyspace::PLACEMENT},
+    catalog::{IndexMethod, IndexPlacement, expiry, index_keyspace::PLACEMENT},
     error::Result,
     sql::{
         bind::refusal::{no_such_clause, reject_feature},
@@ -29,6 +29,8 @@ enum Domain {
     BooleanOrAuto,
     Number(f64, f64),
     IndexPlacement,
+    /// It is checked against the table when the statement runs.
+    Text,
 }
 
 const INT_MAX: f64 = i32::MAX as f64;
@@ -36,6 +38,9 @@ const INT_MAX: f64 = i32::MAX as f64;
 const TABLE_PARAMETERS: &[(&str, Domain)] = &[
     ("fillfactor", Domain::Number(10.0, 100.0)),
     ("oids", Domain::Boolean),
+    (expiry::TTL, Domain::Text),
+    (expiry::TTL_COLUMN, Domain::Text),
+    (expiry::TTL_PAUSED, Domain::Boolean),
     ("parallel_workers", Domain::Number(0.0, 1024.0)),
     ("toast_tuple_target", Domain::Number(128.0, 8160.0)),
     ("user_catalog_table", Domain::Boolean),
@@ -141,6 +146,7 @@ fn check_parameters<'t>(
             Domain::IndexPlacement => {
                 (IndexPlacement::named(&value).is_some(), "Valid values are global and local.".into())
             }
+            Domain::Text => (true, String::new()),
             Domain::Number(min, max) => (
                 value.trim().parse().is_ok_and(|number: f64| (min..=max).contains(&number)),
                 format!("Valid values are between {min} and {max}."),

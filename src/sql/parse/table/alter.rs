@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
-    catalog::TriggerFiring,
+    catalog::{TriggerFiring, publication::ReplicaIdentity},
     error::{Error, Result},
     sql::{
         parse::{sequence, utility::Reader},
@@ -82,9 +82,15 @@ fn action(reader: &mut Reader<'_, '_>) -> Result<Action> {
     } else if reader.accept("reset") {
         AlterTable::SetParameters { set: Vec::new(), reset: parameter_names(reader)? }
     } else if reader.accept_all(&["cluster", "on"]) {
-        AlterTable::RequireIndex { name: reader.identifier()?, unique: false }
+        AlterTable::RequireIndex(reader.identifier()?)
     } else if reader.accept_all(&["replica", "identity", "using", "index"]) {
-        AlterTable::RequireIndex { name: reader.identifier()?, unique: true }
+        AlterTable::SetIdentityIndex(reader.identifier()?)
+    } else if reader.accept_all(&["replica", "identity", "default"]) {
+        AlterTable::SetReplicaIdentity(ReplicaIdentity::Default)
+    } else if reader.accept_all(&["replica", "identity", "full"]) {
+        AlterTable::SetReplicaIdentity(ReplicaIdentity::Full)
+    } else if reader.accept_all(&["replica", "identity", "nothing"]) {
+        AlterTable::SetReplicaIdentity(ReplicaIdentity::Nothing)
     } else {
         return other_action(reader);
     };
@@ -97,13 +103,7 @@ pub(super) fn parameter_names(reader: &mut Reader<'_, '_>) -> Result<Vec<String>
 }
 
 fn other_action(reader: &mut Reader<'_, '_>) -> Result<Action> {
-    const WITHOUT_EFFECT: &[&[&str]] = &[
-        &["set", "without", "cluster"],
-        &["set", "without", "oids"],
-        &["replica", "identity", "default"],
-        &["replica", "identity", "full"],
-        &["replica", "identity", "nothing"],
-    ];
+    const WITHOUT_EFFECT: &[&[&str]] = &[&["set", "without", "cluster"], &["set", "without", "oids"]];
     if WITHOUT_EFFECT.iter().any(|words| reader.accept_all(words)) {
         return Ok(Action::Nothing);
     }

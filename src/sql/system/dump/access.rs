@@ -144,7 +144,11 @@ fn default_privileges(dump: &mut Dump<'_>, creator: RoleId, defaults: &DefaultPr
         ObjectKind::Function => "FUNCTIONS",
         ObjectKind::Type => "TYPES",
         // No statement gives these default privileges.
-        ObjectKind::Database | ObjectKind::Extension | ObjectKind::TextSearch | ObjectKind::Collation => return,
+        ObjectKind::Database
+        | ObjectKind::Extension
+        | ObjectKind::TextSearch
+        | ObjectKind::Collation
+        | ObjectKind::Publication => return,
     };
     let creator = role(dump, creator);
     let (scope, mut changes) = match defaults.schema {

@@ -8,7 +8,7 @@ mod rows;
 mod tables;
 
 use self::order::{Item, Key, Phase};
-use super::{Viewer, definitions::literal};
+use super::{Viewer, definitions::literal, publications};
 use crate::{
     base::{
         dump_step::{ADD_SIBLING, Action, BEGIN_SIBLINGS, Step},
@@ -77,6 +77,12 @@ pub fn steps(context: &Context, contents: Contents) -> Result<Vec<Step>> {
         members.extend(catalog.records_table().filter(|table| table.schema == schema.id).map(|table| table.id.0));
     }
     members.into_iter().try_for_each(|oid| add_member(dump, oid))?;
+    for found in publications::all(viewer) {
+        let target = format!("PUBLICATION {}", quote(&found.name));
+        dump.create(Phase::Database, found.oid, publications::definition(viewer, found)?);
+        access::owner(dump, Object::Publication(found.oid), &target);
+        dump.comment(Address::of(found.oid), &target);
+    }
     access::database(dump);
     order::sorted(std::mem::take(&mut dump.items), catalog)
 }

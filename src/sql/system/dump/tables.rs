@@ -11,7 +11,7 @@ use crate::{
         ids::{ColumnId, IndexId, RoleId},
         types::TypeKind,
     },
-    catalog::{Address, Index, Object, RECORDS_COLUMNS, Relation, Table, TriggerFiring},
+    catalog::{Address, Index, Object, RECORDS_COLUMNS, Relation, Table, TriggerFiring, expiry, publication},
     error::{Error, Result},
     sql::{
         names::quote,
@@ -20,7 +20,7 @@ use crate::{
             class::{self, Attribute, Class},
             constraints::{self, Constraint, Kind},
             definitions::{self, literal},
-            policies, show, statistics_objects,
+            policies, publications, show, statistics_objects,
         },
     },
 };
@@ -30,7 +30,12 @@ pub fn table(dump: &mut Dump<'_>, table: &Table) -> Result<()> {
     let (catalog, name, object) =
         (viewer.catalog, viewer.qualified(table.schema, &table.name), Object::Table(table.id));
     let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table has no keyspace"))?;
-    let placement = show::placement(catalog, table, keyspace);
+    let mut restored = std::borrow::Cow::Borrowed(table);
+    if table.expiry.is_some() && dump.contents.rows {
+        expiry::pause(restored.to_mut());
+        dump.warn(format!("the rows of {name} will expire only after ALTER TABLE {name} RESET (ttl_paused)"));
+    }
+    let placement = show::placement(catalog, &restored, keyspace);
     if let Some(view) = catalog.materialized_view(table.id) {
         let (target, (columns, query)) = (format!("MATERIALIZED VIEW {name}"), view_parts(viewer, view)?);
         dump.create(Phase::Relations, oid, format!("CREATE {target}{columns}{placement} AS\n{query}\n  WITH NO DATA"));
@@ -60,6 +65,9 @@ pub fn table(dump: &mut Dump<'_>, table: &Table) -> Result<()> {
         let item = dump.create(Phase::Indexes, it.oid, statistics_objects::definition(viewer, table, it)?);
         item.steps.extend(it.target.map(|number| Step::print(format!("ALTER {target} SET STATISTICS {number}"))));
         dump.comment(Address::of(it.oid), &target);
+    }
+    if let Some(statement) = publications::identity_statement(table, &name) {
+        dump.add(Phase::Indexes, &[oid, publication::identity_index(table).unwrap_or(oid)], statement);
     }
     if table.foreign_keys_disabled {
         dump.add(Phase::Triggers, &[oid], format!("ALTER TABLE {name} DISABLE TRIGGER ALL"));

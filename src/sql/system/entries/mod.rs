@@ -2,6 +2,7 @@
 
 mod catalog;
 mod input;
+mod publications;
 mod reflection;
 mod type_facts;
 
@@ -18,7 +19,7 @@ use crate::{
 
 /// The system catalog of every node.
 pub static SYSTEM_CATALOG: SystemCatalog = SystemCatalog {
-    modules: &[catalog::ENTRIES, input::ENTRIES, reflection::ENTRIES, type_facts::ENTRIES],
+    modules: &[catalog::ENTRIES, input::ENTRIES, publications::ENTRIES, reflection::ENTRIES, type_facts::ENTRIES],
     object_oid,
     object_name: describe::object_name,
 };

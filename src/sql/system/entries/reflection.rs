@@ -41,7 +41,7 @@ const fn of(kind: TypeKind) -> Slot {
 }
 
 /// A function of the session's catalog, which has its temporary and uncommitted objects only on the coordinator.
-const fn reflect(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
+pub(super) const fn reflect(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
     scalar(name, arguments, result, run).stable().reads_catalog().on_coordinator()
 }
 
@@ -185,7 +185,7 @@ fn viewer<'a>(call: &Call<'a>) -> Viewer<'a> {
 }
 
 /// The first argument.
-fn oid(values: &[Value]) -> u32 {
+pub(super) fn oid(values: &[Value]) -> u32 {
     values.first().and_then(Value::as_integer).unwrap_or(0) as u32
 }
 
