@@ -110,7 +110,8 @@ pub fn index_prefix(storage: StorageId, index: IndexId) -> Vec<u8> {
 }
 
 /// Reads the rows of a table, or the entries of an index, as they were at a past timestamp, in no particular order.
-pub struct PastRows {
+pub struct PastRows<'a> {
+    catalog: &'a Catalog,
     at: Timestamp,
     prefix: Vec<u8>,
     /// Each with its positions and the key to go on from.
@@ -118,16 +119,16 @@ pub struct PastRows {
     page: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-impl PastRows {
+impl<'a> PastRows<'a> {
     /// `catalog` is that of the timestamp.
-    pub fn new(catalog: &Catalog, table: &Table, index: IndexId, at: Timestamp) -> Result<PastRows> {
+    pub fn new(catalog: &'a Catalog, table: &Table, index: IndexId, at: Timestamp) -> Result<PastRows<'a>> {
         let keyspace = catalog.keyspace(table.keyspace_of(index));
         let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
         let prefix = index_prefix(table.storage, index);
         let tablets = keyspace.tablets().map(|(tablet, positions)| {
             (tablet, Span { keyspace: keyspace.id, positions: positions.clone() }, prefix.clone())
         });
-        Ok(PastRows { at, tablets: tablets.collect(), prefix, page: Vec::new() })
+        Ok(PastRows { catalog, at, tablets: tablets.collect(), prefix, page: Vec::new() })
     }
 
     /// The next user key and its value.
@@ -144,11 +145,14 @@ impl PastRows {
                     false => error,
                 });
             let Some(page) = source.settle(answer, &[*tablet]).await? else { continue };
+            let owner = Some(*tablet);
             match page.last().filter(|_| ScanVersions::may_have_more(&page, PAGE_ROWS)) {
                 Some(((last, _), _)) => *start = key::successor(last),
                 None => drop(self.tablets.pop()),
             }
             self.page = page.into_iter().rev().map(|(row, _)| row).collect();
+            // A tablet also has rows that were moving to it, or had moved away.
+            self.page.retain(|(key, _)| self.catalog.tablet_of_key(key) == owner);
         }
         Ok(self.page.pop())
     }

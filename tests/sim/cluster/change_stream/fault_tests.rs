@@ -110,7 +110,7 @@ async fn load(mut client: Client, is_over: Rc<Cell<bool>>) {
             door.env.sleep(Duration::from_millis(10 * first)).await;
             ask(session, if first.is_multiple_of(4) { "ROLLBACK" } else { "COMMIT" }).await
         };
-        client.env.timeout(HEALED_MAX, env.spawn(TaskClass::Query, loading)).await;
+        client.env.timeout(Duration::from_secs(3), env.spawn(TaskClass::Query, loading)).await;
     }
 }
 
@@ -130,7 +130,9 @@ impl Subscriber {
             client.env.sleep(Duration::from_millis(1 + client.random.below(500))).await;
             let Some(door) = client.any_door() else { continue };
             let reading = self.clone().read(door.coordinator.shard().clone(), 1 + client.random.below(8));
-            if let Some(Err(error)) = door.env.spawn(TaskClass::Query, reading).await {
+            // The task of a node that has crashed never ends.
+            let reading = client.env.timeout(Duration::from_secs(6), door.env.spawn(TaskClass::Query, reading));
+            if let Some(Some(Err(error))) = reading.await {
                 self.trace.note(format!("{}: {error:?}", self.slot));
                 // Lost history shows as a reader that never catches up. A node that was cut off may see it by mistake.
                 if ["XX", "22", "0A"].contains(&&error.state().as_str()[..2]) {
@@ -173,6 +175,18 @@ impl Subscriber {
     fn apply(&self, events: Vec<Event>, state: &State) {
         let mut mirror = self.mirror.borrow_mut();
         for event in events {
+            match &event {
+                Event::Begin { timestamp, catalog } => {
+                    self.trace.note(format!("{}: {timestamp:?}, catalog {}", self.slot, catalog.version()))
+                }
+                Event::Row { table, old, new } => {
+                    self.trace.note(format!("{} in {}: {old:?} to {new:?}", table.name, table.storage))
+                }
+                Event::Stored { key, value } => {
+                    self.trace.note(format!("key {key:?}: {:?} bytes", value.as_ref().map(Vec::len)))
+                }
+                _ => {}
+            }
             self.trace.count("transactions", u64::from(matches!(event, Event::Commit(_))));
             if !(matches!(&event, Event::Row { old, new, .. } if old != new) && self.drops_change.take()) {
                 mirror.apply(event);
@@ -184,6 +198,7 @@ impl Subscriber {
 
 async fn stream_under_faults(scenario: &Scenario, drops_change: bool) -> Vec<String> {
     let Scenario { env, machines, trace, .. } = scenario;
+    let _listening = trace.listen(scenario.plan.log);
     scenario.begin_with_table().await;
     assert!(scenario.within(START_MAX, &SETUP.map(String::from), "the tables").await, "{:#?}", trace.take());
     let (mut subscribers, is_over) = (Vec::new(), Rc::new(Cell::new(false)));
@@ -223,7 +238,9 @@ async fn stream_under_faults(scenario: &Scenario, drops_change: bool) -> Vec<Str
         problems.extend(subscriber.mirror.borrow().problems.iter().take(3).cloned());
     }
     println!("seed {}: {} transactions", scenario.plan.seed, trace.counted("transactions"));
-    problems.extend(trace.take().1);
+    let (lines, violations, _) = trace.take();
+    problems.extend(violations);
+    lines.iter().filter(|_| !problems.is_empty()).for_each(|line| println!("{line}"));
     problems
 }
 

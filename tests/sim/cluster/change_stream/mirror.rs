@@ -46,7 +46,11 @@ impl State {
                             .router()
                             .call(tablet, ScanVersions { view, start, end: end.clone(), limit, owned })
                             .await?;
-                        stored.extend(page.iter().map(|(row, _)| row.clone()));
+                        stored.extend(
+                            page.iter()
+                                .map(|(row, _)| row.clone())
+                                .filter(|(key, _)| keyspace.tablet_of_key(table, key) == Some(tablet)),
+                        );
                         let Some(((last, _), _)) = page.last().filter(|_| ScanVersions::may_have_more(&page, limit))
                         else {
                             break;

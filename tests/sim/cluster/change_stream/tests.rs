@@ -6,7 +6,7 @@ use super::{
     publication,
 };
 use crate::cluster::{
-    Plan, Scenario,
+    Errand, Plan, Scenario,
     history_tests::small_plan,
     load_tests::copy,
     statement_tests::{BALANCED, ask, session, shard},
@@ -20,7 +20,7 @@ use distdb::{
     },
     shard::Shard,
 };
-use std::time::Duration;
+use std::{rc::Rc, time::Duration};
 
 /// A session, and a stream of the publication `p`.
 struct Subscription {
@@ -230,6 +230,40 @@ fn a_write_commits_after_the_schema_change_that_it_follows() {
             subscription.run(["SELECT 1", "ALTER PUBLICATION p DROP TABLE t"][k % 2]).await;
         }
     });
+}
+
+#[test]
+fn a_backlog_outlasts_dropped_tables_a_restart_and_a_removed_node() {
+    for nodes in [1, 4] {
+        with_table_of(plan(nodes), move |scenario| async move {
+            let Scenario { env, machines, .. } = &scenario;
+            let mut subscription = Subscription::after(&scenario, "CREATE PUBLICATION p FOR ALL TABLES").await;
+            for text in [
+                "CREATE TABLE t (k INT PRIMARY KEY) WITH (replication_factor = 1); INSERT INTO t VALUES (1)",
+                "ALTER TABLE t ALTER k TYPE BIGINT USING k + 1",
+                "INSERT INTO late SELECT generate_series(3, 9)",
+                "DROP TABLE t",
+            ] {
+                subscription.run(text).await;
+            }
+            let Subscription { start, position, .. } = { subscription };
+            if nodes > 1 {
+                scenario.operator(5).run(0, vec![Errand::Remove], Rc::default()).await;
+                env.sleep(BALANCED).await;
+                machines.let_go_of_removed();
+                assert_eq!(scenario.trace.counted("nodes removed"), 1);
+            }
+            machines.all.iter().for_each(|machine| machines.stop(machine, true));
+            machines.all.iter().for_each(|machine| machines.start(machine).unwrap());
+            env.sleep(BALANCED).await;
+            let machine = machines.all.iter().find(|machine| machine.is_on()).unwrap();
+            let (shard, session) = (shard(machine), session(machine));
+            let stream = ChangeStream::open(&shard, publication("p"), position).await.unwrap();
+            Subscription { shard, session, start, position, stream }
+                .check_backlog("[+1][-1 +2][+3 +4 +5 +6 +7 +8 +9]")
+                .await;
+        });
+    }
 }
 
 #[test]
