@@ -58,7 +58,6 @@ class Weed:
         flags += ["-filer.localSocket=filer.sock", "-master.volumeSizeLimitMB=256", "-volume.max=30"]
         command = [str(program("SEAWEEDFS_BIN", "weed").resolve()), "server", *flags, "-volume.minFreeSpace=1MiB"]
         environment = {"PATH": os.environ["PATH"], "HOME": str(self.folder), "TMPDIR": str(self.folder)}
-        # A new master lets writes wait 15 seconds for a second volume.
         environment["WEED_MASTER_VOLUME_GROWTH_COPY_1"] = "1"
         self.process = Process(command, self.folder / "weed.log", cwd=self.folder, env=environment)
         try:
@@ -77,7 +76,8 @@ class Weed:
     def is_ready(self) -> bool:
         with suppress(OSError, HTTPException):
             self.request("PUT", "")
-            return self.request("PUT", "ready", bytes(5000)).status == 200
+            # Once it has a volume, a master lets writes wait until it is 15 seconds old.
+            return all(self.request("PUT", "ready", bytes(5000)).status == 200 for _ in range(2))
         return False
 
     def environment(self) -> dict[str, str]:
