@@ -74,6 +74,7 @@ pub enum PlanChoice<P> {
 #[derive(Debug)]
 pub struct Sensitivity<P> {
     is_permanent: bool,
+    is_required: bool,
     unchanged_plans: AtomicU32,
     runs: AtomicU32,
     /// Each with its plan, unless the other values matter too. There is no room without switches.
@@ -96,10 +97,22 @@ impl<P> Sensitivity<P> {
         }
         (is_sensitive || for_pattern && cost >= SCAN_COST_MIN).then(|| Sensitivity {
             is_permanent: has_switches || cost >= ALWAYS_COST_MIN,
+            is_required: false,
             unchanged_plans: AtomicU32::new(0),
             runs: AtomicU32::new(0),
             patterns: vec![OnceLock::new(); if has_switches { PATTERNS_MAX } else { 0 }],
         })
+    }
+
+    /// That of a plan that cannot run itself, because the time of an AS OF SYSTEM TIME differs from run to run.
+    pub fn required() -> Self {
+        let (unchanged_plans, runs) = Default::default();
+        Sensitivity { is_permanent: true, is_required: true, unchanged_plans, runs, patterns: Vec::new() }
+    }
+
+    /// Whether it comes from [`Sensitivity::required`].
+    pub fn is_required(&self) -> bool {
+        self.is_required
     }
 
     /// How many further plans it may keep.

@@ -77,7 +77,10 @@ pub fn prepare_with_own_rows(
         if matches!(parsed.tree(), Tree::Routine(_)) {
             statement.writes = Writes::Any;
         }
-        if (given.values.is_empty() || given.only_nulls) && !statement.parameters.is_empty() {
+        // DDL plans its queries when it runs.
+        if bind.state.has_open_time.get() && !matches!(statement.body, Body::Define(_)) {
+            statement.sensitivity = Some(Arc::new(Sensitivity::required()));
+        } else if (given.values.is_empty() || given.only_nulls) && !statement.parameters.is_empty() {
             statement.sensitivity = sensitivity(&statement, has_switches, given.only_nulls).map(Arc::new);
         } else if !given.values.is_empty() {
             // A plan for one run cannot learn that its range is long, and its estimate is based on the values.

@@ -46,6 +46,11 @@ impl Statement {
     pub fn wants_values(&self) -> bool {
         self.sensitivity.as_ref().is_some_and(|sensitivity| sensitivity.is_due())
     }
+
+    /// Whether it reads as of a time that only a plan for one run has.
+    pub fn has_open_time(&self) -> bool {
+        self.sensitivity.as_ref().is_some_and(|sensitivity| sensitivity.is_required())
+    }
 }
 
 /// Whether a statement reads or writes the rows of multi-leader tables.

@@ -32,6 +32,8 @@ pub enum Utility {
     RollbackTo(String),
     /// SET TRANSACTION …
     SetTransaction(TransactionModes),
+    /// SET TRANSACTION SNAPSHOT with its id.
+    SetSnapshot(String),
     /// SET SESSION CHARACTERISTICS AS TRANSACTION …
     SetSessionCharacteristics(TransactionModes),
     /// `value` `None` = DEFAULT.

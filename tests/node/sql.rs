@@ -270,7 +270,7 @@ fn mistakes_are_told_as_postgresql_tells_them() {
         ("SELECT 2147483647 + 1", "22003"),
         ("SELECT name, count(*) FROM people", "42803"),
         ("CREATE TABLE people (a int)", "42P07"),
-        ("SET TRANSACTION SNAPSHOT '1'", "0A000"),
+        ("SET TRANSACTION SNAPSHOT '1'", "22023"),
         ("SELECT 'a' + 1", "22P02"),
         ("ROLLBACK TO nowhere", "25P01"),
     ] {

@@ -186,6 +186,7 @@ fn restore_backup(node: &Node, time: &str) {
         assert!(said.contains(why), "{words:?}: {said}");
     };
     refuses(&backup("2020-01-01"), "the oldest time available");
+    refuses(&backup("-2h"), "the oldest time available");
     refuses(&backup("2999-01-01"), "in the future");
     refuses(&backup("yesterday"), "not a fixed point");
     refuses(&backup(time), "--skip-unavailable");

@@ -3,10 +3,14 @@
 use super::{Catalog, Keyspace, Table};
 use crate::{
     base::{
+        datetime::{UNIX_EPOCH_MICROS, arithmetic::timestamptz_add, timestamp_is_infinite},
         ids::{KeyspaceId, TabletId},
         sqlstate::SqlState,
         system_time,
+        text::{self, Style},
         time::Timestamp,
+        types::{DataType, TypeKind},
+        value::Value,
     },
     error::{Error, Result},
 };
@@ -32,7 +36,40 @@ pub enum Imprecision {
     Repeated,
 }
 
+/// The time that a text, a timestamp or a negative interval names. It and `now_micros` count from the Unix epoch.
+pub fn time_of(value: &Value, style: &Style, now_micros: i64) -> Result<i64> {
+    let refuse = |message: &str| {
+        Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+            .with_hint("Give a time such as '2026-03-01 14:30:00+00', or a negative interval such as '-10s'."))
+    };
+    match (value, value.as_text()) {
+        (_, Some(written)) => system_time::parse(written, style).or_else(|error| {
+            let interval = text::parse_with(written, DataType::of(TypeKind::Interval), style).map_err(|_| error)?;
+            time_of(&interval, style, now_micros)
+        }),
+        (Value::Interval(interval), _) => {
+            let now = now_micros - UNIX_EPOCH_MICROS;
+            match timestamptz_add(now, interval, &style.zone)? {
+                then if then <= now => time_of(&Value::Timestamptz(then), style, now_micros),
+                _ => refuse("a positive interval names a time in the future"),
+            }
+        }
+        (Value::Timestamptz(micros), _) if !timestamp_is_infinite(*micros) => {
+            Ok(micros.saturating_add(UNIX_EPOCH_MICROS))
+        }
+        _ => refuse("a past time cannot be null or infinite"),
+    }
+}
+
 impl PastTime {
+    /// Stands for a time that each run of a statement has to find. A plan with it only describes the statement.
+    pub const OPEN: PastTime = PastTime { micros: 0, snapshot: Timestamp::MAX, imprecision: None };
+
+    /// Whether it is [`PastTime::OPEN`].
+    pub fn is_open(&self) -> bool {
+        self.snapshot == Timestamp::MAX
+    }
+
     /// The warning for a reader, if the snapshot may not be that of the time which was meant.
     pub fn warning(&self) -> Option<Error> {
         let seconds = |millis: u32| format!("{:.1} seconds", f64::from(millis) / 1000.0);

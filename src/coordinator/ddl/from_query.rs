@@ -17,6 +17,7 @@ use crate::{
         Execution,
         nested::{self, Cursor, row_of},
         plan::CachedPlan,
+        query::past::other_columns,
         write::{ROWS_BETWEEN_YIELDS, end_load, fail_load, layout, send_packs},
     },
     error::{Error, Result},
@@ -34,10 +35,12 @@ pub(super) async fn run(
         Fill::Refresh { table, concurrently } => return refresh(execution, table, concurrently).await.map(|_| None),
         Fill::Create { schema, name, definition, query, view } => (schema, name, definition, query, view),
     };
+    let mut past_fields = None;
     // Before the table exists, which might hide one that the query reads.
     let rows = match query {
         Some(query) => {
             let plan = CachedPlan::with_types(execution.connection, query, types).await?;
+            past_fields = Some(plan.last()).filter(|it| it.has_open_time()).map(|it| it.fields.clone());
             Some(nested::open(execution, &plan, values.to_vec()).await?)
         }
         None => None,
@@ -47,6 +50,11 @@ pub(super) async fn run(
         return Err(Error::internal("a table that was just created is missing"));
     };
     let table = current_table(execution, id)?;
+    // The definition was made a moment earlier, so a relative time may have passed a schema change.
+    let kinds = table.live_columns().map(|(_, column)| column.data_type.kind);
+    if past_fields.is_some_and(|fields| fields.iter().map(|field| field.data_type.kind).ne(kinds)) {
+        return Err(other_columns());
+    }
     if table.is_multi() {
         return Err(Error::unsupported("creating a multi-leader table from a query")
             .with_hint("Create the table with a primary key, then fill it with INSERT ... SELECT."));

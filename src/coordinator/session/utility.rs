@@ -20,7 +20,7 @@ use crate::{
     coordinator::{
         ddl::temporary,
         execution::{nested::utility as nestable, query::kept::Kept},
-        state::settings::Modes,
+        state::{settings::Modes, transaction::snapshots},
     },
     error::{Error, Result},
     sql::{
@@ -69,6 +69,7 @@ async fn run_other(
             warn_outside_block(session, "SET TRANSACTION");
             set_modes(session, "transaction", *modes)?;
         }
+        Utility::SetSnapshot(id) => boxed(set_snapshot(session, id)).await?,
         Utility::SetSessionCharacteristics(modes) => set_modes(session, "default_transaction", *modes)?,
         Utility::Set { .. }
         | Utility::Reset(_)
@@ -235,6 +236,11 @@ fn warn_outside_block(session: &mut Session, what: &str) {
     }
 }
 
+async fn set_snapshot(session: &mut Session, id: &str) -> Result<()> {
+    warn_outside_block(session, "SET TRANSACTION");
+    snapshots::import(&mut session.connection, id).await
+}
+
 /// Modes are settings whose names begin with `prefix`.
 fn set_modes(session: &mut Session, prefix: &str, modes: TransactionModes) -> Result<()> {
     let TransactionModes { isolation, read_only, deferrable } = modes;
@@ -382,7 +388,10 @@ fn tag_of(utility: &Utility) -> &'static str {
         Utility::Savepoint(_) => "SAVEPOINT",
         Utility::ReleaseSavepoint(_) => "RELEASE",
         Utility::RollbackTo(_) => "ROLLBACK",
-        Utility::SetTransaction(_) | Utility::SetSessionCharacteristics(_) | Utility::Set { .. } => "SET",
+        Utility::SetTransaction(_)
+        | Utility::SetSnapshot(_)
+        | Utility::SetSessionCharacteristics(_)
+        | Utility::Set { .. } => "SET",
         Utility::Reset(_) => "RESET",
         Utility::Prepare { .. } => "PREPARE",
         Utility::Declare { .. } => "DECLARE CURSOR",

@@ -28,7 +28,7 @@ pub trait Statistics {
     fn cores(&self) -> usize {
         2
     }
-    /// A context with the current time and the session's zone and formats, for estimates only.
+    /// A context with the current time and the session's zone and formats, for estimates and relative past times only.
     fn clock(&self) -> Option<&Context> {
         None
     }

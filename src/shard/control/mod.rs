@@ -90,7 +90,7 @@ use crate::{
         Handling, Network, Response, Router,
         calls::{self, ControlReply, ControlRequest, Epoch},
     },
-    tablet::Tablet,
+    tablet::{Tablet, versions},
     txn::Waiting,
 };
 use std::{
@@ -249,6 +249,17 @@ impl Control {
             }
             ControlRequest::CloseTimestamp(call) => {
                 boxed(system.close_timestamp(call.at)).await.map(ControlReply::CloseTimestamp)
+            }
+            ControlRequest::FindWrittenStorages(call) => {
+                let (topology, interval) = (router.topology(), (call.since, call.until));
+                let finding = versions::find_written(router.tablets(), &topology, &call.tablets, interval);
+                Ok(ControlReply::FindWrittenStorages(boxed(finding).await))
+            }
+            ControlRequest::ReadVersions(call) => {
+                let topology = router.topology();
+                boxed(versions::read(system, &topology, call.query, call.from, call.is_for_previous))
+                    .await
+                    .map(ControlReply::ReadVersions)
             }
             ControlRequest::LoadCatalog(_) => boxed(catalog_sync::load(system)).await.map(ControlReply::LoadCatalog),
             ControlRequest::FetchCatalogDelta(call) => {

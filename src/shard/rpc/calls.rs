@@ -22,7 +22,7 @@ use crate::{
     base::{
         batch::Batch,
         features::Build,
-        ids::{DatabaseId, IndexId, NodeId, StorageId, TableId, TabletId, TransactionId},
+        ids::{DatabaseId, IndexId, NodeId, Seat, StorageId, TableId, TabletId, TransactionId},
         lock_mode::LockMode,
         position::Intervals,
         time::Timestamp,
@@ -46,6 +46,7 @@ use crate::{
         row_change::{ClaimOutcome, RowStep, RowWriter, StepOutcome},
     },
     sql::program::change::Applied,
+    storage::lsm::{VersionCursor, VersionPage, VersionQuery},
     tablet::{
         backup::HoldReport,
         call::define_calls,
@@ -53,6 +54,7 @@ use crate::{
         multi::calls::multi_calls,
         raft::FollowerTerm,
         reads::{BatchView, TabletKeys, TabletValues},
+        versions::WrittenStorages,
     },
     txn::{Expected, LockInfo, ReadView, WaitsFor},
 };
@@ -234,6 +236,12 @@ family! {
     /// Promises that the tablet commits nothing more up to a timestamp, and replies with a log index that covers all such commits.
     /// Sent to any Raft tablet.
     212 CloseTimestamp { at: Timestamp } -> u64, repeatable;
+    /// Closes `until` on those of `tablets` that the same core leads. Replies for those that know what was written after `since`. This
+    /// call and the next are sent to any Raft tablet, and need the feature `change_streams`.
+    89 FindWrittenStorages { tablets: Vec<TabletId>, since: Timestamp, until: Timestamp } -> Vec<WrittenStorages>, repeatable;
+    /// Closes the end of the query, whose sources ascend, and reads a page of it. Of a very long version and its previous value, the
+    /// reply has only one.
+    90 ReadVersions { query: VersionQuery, from: Option<VersionCursor>, is_for_previous: bool } -> VersionPage, repeatable;
     /// [`AllocateEpoch`] from a core that has a follower of the system tablet, whose term may stand for the read barrier.
     213 AllocateEpochWith { follower: FollowerTerm } -> Epoch, repeatable;
     /// Draws up to `count` values of an ordered sequence, as this `catalog` version or a later one defines it. `None` leaves that to
@@ -393,6 +401,9 @@ family! {
     215 ShareSequenceBlock { oid: u32, generation: u64, version: u64, count: u32 } -> Option<i64>, once;
     /// Those of the storages of temporary tables that no session of the node has.
     59 FindUnusedStorages { storages: Vec<StorageId> } -> Vec<StorageId>, idempotent;
+    /// The timestamp of a snapshot that the core exports, which it then keeps open until the transaction has ended. Needs the feature
+    /// `change_streams`.
+    91 ImportSnapshot { token: u64, database: DatabaseId, importer: Seat, transaction: TransactionId } -> Option<Timestamp>, idempotent;
     /// Forgets these operations.
     157 ResetOps { filter: Proto<OpsFilter> } -> (), idempotent;
     /// The state of the core's multi-leader replicas.

@@ -32,7 +32,7 @@ pub fn follower_terms(router: &Router, parts: &[(TabletId, Intervals)]) -> Vec<(
 }
 
 /// The core that has led a tablet when this one last looked.
-pub(super) fn last_leader(router: &Router, tablet: TabletId) -> Option<Seat> {
+pub(crate) fn last_leader(router: &Router, tablet: TabletId) -> Option<Seat> {
     let led_here = || router.tablets().peek(tablet).map(|_| router.core());
     if let Some(core) = router.local_core(tablet).or_else(led_here) {
         return Some(Seat { node: router.node(), core });

@@ -18,6 +18,8 @@ pub struct Traffic {
     pub legacy_messages: Counter,
     /// Rows and index entries that scans have read on this core, before their filters.
     pub scanned_rows: Counter,
+    /// Lookups and scanned versions that tablets have spent on the change streams of this core.
+    pub change_steps: Counter,
 }
 
 impl Traffic {
@@ -29,5 +31,6 @@ impl Traffic {
         registry.expose("distdb_core_messages", "Messages of any kind sent to other cores", &self.core_messages);
         registry.expose("distdb_legacy_messages", "Messages received in the legacy encoding", &self.legacy_messages);
         registry.expose("distdb_scanned_rows", "Rows and index entries read by scans", &self.scanned_rows);
+        registry.expose("distdb_change_steps", "Lookups and scanned versions of change streams", &self.change_steps);
     }
 }

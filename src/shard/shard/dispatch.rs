@@ -438,6 +438,7 @@ impl Shard {
                 call.storages.retain(|storage| !self.temporary_storages().is_in_use(*storage));
                 CoreReply::FindUnusedStorages(call.storages)
             }
+            CoreRequest::ImportSnapshot(call) => CoreReply::ImportSnapshot(crate::kv::exports::lend(self.kv(), call)?),
             CoreRequest::ListLocks(_) => CoreReply::ListLocks(self.kv().report_locks()),
             CoreRequest::Notify(call) => {
                 self.listeners().deliver(call.notifications, self.scratch().budget(), self.env()).await;

@@ -35,6 +35,7 @@ mod set;
 pub(crate) mod together;
 pub mod transfers;
 mod upkeep;
+pub mod versions;
 
 pub use call::{Call, Family};
 pub use clock::Clock;

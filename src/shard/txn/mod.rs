@@ -107,6 +107,7 @@ mod topology_lease;
 mod two_phase;
 mod undo;
 mod unlocked;
+pub(crate) mod versions;
 mod waits;
 mod write;
 mod write_lock;
@@ -172,7 +173,7 @@ use crate::{
     catalog::{Catalog, Engine},
     env::{Env, signal::Signal},
     error::Error,
-    storage::lsm::Lsm,
+    storage::lsm::{Lsm, RecentWrites},
 };
 use applying::Applying;
 use attachment::Retained;
@@ -527,6 +528,7 @@ impl Transactions {
         // Decisions that nothing came after.
         self.0.journal.write_out();
         self.0.retained.move_horizon();
+        RecentWrites::tick(&self.0.lsm);
         self.0.retained.forget_provisional(&self.0.lsm);
         // The record buffer would otherwise stay as large as the longest row ever written.
         self.0.record.borrow_mut().clear();

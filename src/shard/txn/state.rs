@@ -134,6 +134,8 @@ pub struct State {
     pub asked_up_to: TransactionId,
     /// See `confirmed.rs`.
     pub confirmed_at: Timestamp,
+    /// See `versions.rs`.
+    pub closed_at: Timestamp,
     pub deletions: Deletions,
     pub pending: PendingTable,
     pub locks: Locks,
@@ -159,6 +161,7 @@ impl State {
             aborted: Aborted::new(aborts_max),
             asked_up_to: TransactionId(sequencer.last().0),
             confirmed_at: Timestamp::MIN,
+            closed_at: Timestamp::MIN,
             deletions: Deletions::since(sequencer.last()),
             pending: PendingTable::default(),
             locks: Locks::new(sequencer),

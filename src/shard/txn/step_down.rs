@@ -10,7 +10,10 @@ use super::{
     follower::Found,
     state::{Prepared, State},
 };
-use crate::{base::ids::TransactionId, storage::log::LogPosition};
+use crate::{
+    base::ids::TransactionId,
+    storage::{log::LogPosition, lsm::RecentWrites},
+};
 use std::mem;
 
 impl Transactions {
@@ -18,6 +21,7 @@ impl Transactions {
     pub fn step_down(&self) -> Follower {
         self.apply_durable();
         self.0.closed.set(true);
+        RecentWrites::stop(&self.0.lsm);
         if let Journal::Replicated(replicated) = &self.0.journal {
             replicated.close();
         }

@@ -89,6 +89,7 @@ pub fn check(statement: &Statement, catalog: &Catalog, scope: Scope<'_>) -> Resu
 fn is_about_session(utility: &Utility) -> bool {
     match utility {
         Utility::SetTransaction(_)
+        | Utility::SetSnapshot(_)
         | Utility::SetSessionCharacteristics(_)
         | Utility::Set { .. }
         | Utility::Reset(_)

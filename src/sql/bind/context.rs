@@ -81,6 +81,10 @@ pub struct BindState {
     pub given: RefCell<Given>,
     /// The plan is for the second run of a locking cursor, in which a lock skips a row that the transaction has changed.
     pub is_for_fetch: Cell<bool>,
+    /// The plan runs once, now and with the given values, so it may fix a past time that is relative or a parameter.
+    pub fixes_times: Cell<bool>,
+    /// It has left such a time open instead.
+    pub has_open_time: Cell<bool>,
     /// Levels of expressions around the one that is being bound.
     pub(super) expression_depth: Cell<usize>,
     /// See [`count_implied`](super::size::count_implied).

@@ -1,17 +1,34 @@
-//! `table AS OF SYSTEM TIME 'timestamp'`: the name and the columns are those of that time, and the privileges those of now.
+//! `table AS OF SYSTEM TIME time`: the name and the columns are those of that time, and the privileges those of now.
+//!
+//! A plan that may be kept leaves a relative time or a parameter [open](PastTime::OPEN), and each run is planned again.
 
 use super::{
-    Binder, column_needs, from::scan, lookup::Mode, policies::visible_past_rows, relation::Name, scope::ScopeColumn,
+    Binder, column_needs,
+    from::scan,
+    lookup::Mode,
+    policies::visible_past_rows,
+    relation::Name,
+    scope::{Clause, Namespace, Scope, ScopeColumn},
 };
 use crate::{
-    base::{sqlstate::SqlState, system_time, types::TypeCatalog},
+    base::{
+        sqlstate::SqlState,
+        system_time,
+        types::{DataType, TypeCatalog, TypeKind},
+    },
     catalog::{
         Catalog, Privileges, Relation, Table,
-        past::{PastCatalog, PastTable},
+        past::{PastCatalog, PastTable, PastTime, time_of},
     },
     error::{Error, Result},
-    sql::{builtin::relations, parse::markers::SystemTime, plan::logical::Logical},
+    sql::{
+        builtin::relations,
+        expr::{Expr, constant},
+        parse::markers::SystemTime,
+        plan::{expressions::any, logical::Logical},
+    },
 };
+use sqlparser::ast;
 use std::sync::Arc;
 
 /// The rows that a table had at a time, and their columns.
@@ -35,9 +52,12 @@ pub(super) fn past_rows(
         return Err(binder.at(not_a_table(name), name.span));
     }
     context.state.is_private.set(true);
-    let past = system_time::parse(time.text, context.style).and_then(|micros| context.statistics.catalog_at(micros));
-    let past = past.map_err(|error| binder.at(error, time.span))?;
-    let table = past_table(binder, name, &past).map_err(|error| binder.at(error, name.span))?;
+    let (past, is_open) = catalog_of(binder, time).map_err(|error| binder.at(error, time.span))?;
+    let mut table = past_table(binder, name, &past).map_err(|error| binder.at(error, name.span))?;
+    if is_open {
+        context.state.has_open_time.set(true);
+        table.time = PastTime::OPEN;
+    }
     let (_, mut named) = scan(&table.table, false);
     // Clients would look these up in the present catalog, but grants on columns are checked by them.
     if column_needs::followed_relation(binder, table.table.id.0).is_none() {
@@ -50,6 +70,47 @@ pub(super) fn past_rows(
     match context.catalog.table(then.id).filter(|_| past.shares_ids_with(context.catalog)) {
         Some(present) => Ok((visible_past_rows(binder, (&then, present), plan)?, named)),
         None => Ok((plan, named)),
+    }
+}
+
+/// The catalog that describes the table, and whether the time stays open. For a parameter without a value it is the present one.
+fn catalog_of(binder: &mut Binder<'_>, time: SystemTime<'_>) -> Result<(Arc<PastCatalog>, bool)> {
+    let context = binder.context;
+    if let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(written), .. }) = time.tree
+        && let Ok(micros) = system_time::parse(written, context.style)
+    {
+        return Ok((context.statistics.catalog_at(micros)?, false));
+    }
+    // The given values are not the arguments of the function, so it has to be called.
+    if !context.state.inlined.borrow().is_empty() {
+        return Err(Error::unsupported("AS OF SYSTEM TIME in an inlined function"));
+    }
+    let (operand, is_open) = (operand(binder, time)?, !context.state.fixes_times.get());
+    if is_open && any(&operand, &|part| matches!(part, Expr::Parameter { .. })) {
+        let present = PastCatalog { time: PastTime::OPEN, catalog: context.catalog.clone(), unsealed: Vec::new() };
+        return Ok((Arc::new(present), true));
+    }
+    let clock = context.statistics.clock().ok_or_else(|| Error::unsupported("AS OF SYSTEM TIME in this statement"))?;
+    let mut clock = clock.clone();
+    clock.parameters.clone_from(&context.state.given.borrow().values);
+    let micros = time_of(&constant(&operand, &clock)?, &clock.session.style, clock.statement_micros)?;
+    Ok((context.statistics.catalog_at(micros)?, is_open))
+}
+
+/// The time as text, an interval or a timestamp with a zone.
+fn operand(binder: &mut Binder<'_>, time: SystemTime<'_>) -> Result<Expr> {
+    // The time is needed before there are any rows, so the columns of outer queries are out of scope.
+    let around = std::mem::take(&mut binder.around);
+    let bound = binder.expression(time.tree, Scope { namespace: &Namespace::default(), clause: Clause::FromFunction });
+    binder.around = around;
+    let bound = binder.settle(bound?, time.span)?;
+    match bound.data_type().kind {
+        TypeKind::Text | TypeKind::Varchar | TypeKind::Interval | TypeKind::Timestamptz => Ok(bound),
+        TypeKind::Timestamp | TypeKind::Date => binder.implicit(bound, DataType::of(TypeKind::Timestamptz), time.span),
+        _ => {
+            let message = format!("argument of AS OF SYSTEM TIME cannot be of type {}", bound.data_type());
+            Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint("Give a timestamp, an interval or text."))
+        }
     }
 }
 
@@ -66,10 +127,14 @@ fn past_table(binder: &mut Binder<'_>, name: &Name, past: &PastCatalog) -> Resul
         None => None,
     };
     let Some(table) = table else {
+        if past.time.is_open() {
+            return Err(Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", name.shown()))
+                .with_hint("To read a table that was dropped or renamed, give the time as a constant."));
+        }
         let message = format!("relation \"{}\" did not exist at {}", name.shown(), system_time::show(past.time.micros));
         return Err(Error::new(SqlState::UNDEFINED_TABLE, message).with_hint("Use the name that the table had then."));
     };
-    let shares_ids = past.shares_ids_with(context.catalog);
+    let shares_ids = past.time.is_open() || past.shares_ids_with(context.catalog);
     if shares_ids && context.catalog.table(table.id).is_some() {
         binder.need(table, Privileges::SELECT | Privileges::BY_COLUMNS);
     } else if !context.catalog.roles().is_superuser(context.actor.role) {

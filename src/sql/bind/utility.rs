@@ -27,6 +27,7 @@ pub(super) fn bind_utility(binder: &mut Binder<'_>, tree: &UtilityTree) -> Resul
             local: *scope == SetScope::Local,
         },
         UtilityTree::SetTransaction { session: false, modes } => Utility::SetTransaction(*modes),
+        UtilityTree::SetSnapshot(id) => Utility::SetSnapshot(id.clone()),
         UtilityTree::SetTransaction { session: true, modes } => Utility::SetSessionCharacteristics(*modes),
         UtilityTree::Show(name) => Utility::Show(name.clone()),
         UtilityTree::ShowDatabases => Utility::ShowListing(Listing::Databases),

@@ -42,18 +42,17 @@ pub(super) const SYMMETRIC: &str = "\0symmetric";
 /// The first of two table hints. The second is the time of AS OF SYSTEM TIME.
 pub(super) const SYSTEM_TIME: &str = "\0system time";
 
-/// The string after AS OF SYSTEM TIME.
+/// The operand of AS OF SYSTEM TIME.
 #[derive(Clone, Copy)]
 pub struct SystemTime<'t> {
-    pub text: &'t str,
+    pub tree: &'t ast::Expr,
     pub span: sqlparser::tokenizer::Span,
 }
 
 /// The AS OF SYSTEM TIME clause of a table; `None` for any other hints.
 pub fn system_time(hints: &[ast::Expr]) -> Option<SystemTime<'_>> {
-    let [ast::Expr::Identifier(marker), ast::Expr::Value(time)] = hints else { return None };
-    let ast::Value::SingleQuotedString(text) = &time.value else { return None };
-    (marker.value == SYSTEM_TIME).then_some(SystemTime { text, span: time.span })
+    let [ast::Expr::Identifier(marker), tree] = hints else { return None };
+    (marker.value == SYSTEM_TIME).then_some(SystemTime { tree, span: marker.span })
 }
 
 /// What becomes of a value for an identity column.

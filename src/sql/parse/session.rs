@@ -27,7 +27,7 @@ impl Reader<'_, '_> {
         }
         if self.accept_keyword("transaction") {
             if self.accept("snapshot") {
-                return Err(Error::unsupported("SET TRANSACTION SNAPSHOT"));
+                return self.string().map(UtilityTree::SetSnapshot);
             }
             return Ok(UtilityTree::SetTransaction { session: false, modes: self.some_modes()? });
         }

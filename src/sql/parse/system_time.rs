@@ -1,4 +1,4 @@
-//! Adapts `AS OF SYSTEM TIME 'timestamp'` to `sqlparser`: it becomes a table hint with a marker, behind the table's alias.
+//! Adapts `AS OF SYSTEM TIME` to `sqlparser`: it becomes a table hint with a marker, behind the table's alias.
 
 use super::{
     markers::SYSTEM_TIME,
@@ -9,6 +9,7 @@ use crate::{base::sqlstate::SqlState, error::Result};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 const WORDS: [&str; 4] = ["as", "of", "system", "time"];
+const UNITS: &str = "year month day hour minute second";
 
 /// The tokens with these clauses adapted.
 pub(super) fn adapt(source: &Source, list: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> {
@@ -18,19 +19,20 @@ pub(super) fn adapt(source: &Source, list: Vec<TokenWithSpan>) -> Result<Vec<Tok
     let (mut output, mut rest) = (Vec::new(), &list[..]);
     while let Some(start) = find(rest) {
         let clause = rest[start].span;
-        let [TokenWithSpan { token: Token::SingleQuotedString(time), span }, after @ ..] = &rest[start + WORDS.len()..]
-        else {
-            let message = "AS OF SYSTEM TIME takes only a string constant";
+        let behind = &rest[start + WORDS.len()..];
+        let Some((time, after)) = time_length(behind).and_then(|length| behind.split_at_checked(length)) else {
+            let message = "AS OF SYSTEM TIME takes only a constant, a parameter or a variable";
             return Err(source.error(SqlState::FEATURE_NOT_SUPPORTED, message, clause).with_hint(
-                "The time decides which columns the table has. Write it out, such as '2026-03-01 14:30:00+00'.",
+                "The time decides which columns the table has. Give one such as '2026-03-01 14:30:00+00', '-10s' or $1.",
             ));
         };
         let (alias, after) = after.split_at(alias_length(after));
         output.extend(rest[..start].iter().chain(alias).cloned());
-        let marker = Token::make_word(SYSTEM_TIME, Some('"'));
-        let opening = [tokens::unquoted("with".to_owned()), Token::LParen, marker, Token::Comma];
-        output.extend(opening.map(|token| tokens::at(token, clause)));
-        output.extend([Token::SingleQuotedString(time.clone()), Token::RParen].map(|token| tokens::at(token, *span)));
+        let (marker, span) = (Token::make_word(SYSTEM_TIME, Some('"')), time.first().map_or(clause, |it| it.span));
+        output.extend([tokens::unquoted("with".to_owned()), Token::LParen].map(|token| tokens::at(token, clause)));
+        output.extend([marker, Token::Comma].map(|token| tokens::at(token, span)));
+        output.extend_from_slice(time);
+        output.push(tokens::at(Token::RParen, time.last().map_or(clause, |it| it.span)));
         rest = after;
     }
     if output.is_empty() {
@@ -38,6 +40,32 @@ pub(super) fn adapt(source: &Source, list: Vec<TokenWithSpan>) -> Result<Vec<Tok
     }
     output.extend_from_slice(rest);
     Ok(output)
+}
+
+/// The number of tokens of the time at the start. Drivers that fill in parameters themselves add casts and parentheses.
+fn time_length(list: &[TokenWithSpan]) -> Option<usize> {
+    let (word, token) = (|at: usize| list.get(at).map_or("", text), |at: usize| list.get(at).map(|it| &it.token));
+    let after_type = |at: usize| at + if word(at + 2) == "time" && word(at + 3) == "zone" { 4 } else { 1 };
+    let mut open = list.iter().take_while(|token| text(token) == "(").count();
+    let mut end = match (token(open)?, token(after_type(open))) {
+        (Token::SingleQuotedString(_) | Token::Placeholder(_), _) => open + 1,
+        (Token::Word(_), Some(Token::SingleQuotedString(_))) => after_type(open) + 1,
+        _ if tokens::is_name(list.get(open)?) || word(open) == "null" => open + 1,
+        _ => return None,
+    };
+    // The unit of INTERVAL '-5' MINUTE would pass for an alias, and leave seconds.
+    if word(open) == "interval" && UNITS.split(' ').any(|unit| unit == word(end)) {
+        end += if word(end + 1) == "to" { 3 } else { 1 };
+    }
+    loop {
+        match token(end) {
+            Some(Token::Period) => end += 2,
+            Some(Token::DoubleColon) => end = after_type(end + 1),
+            Some(Token::RParen) if open > 0 => (open, end) = (open - 1, end + 1),
+            Some(Token::LParen | Token::Plus | Token::Minus) => return None,
+            _ => return (open == 0).then_some(end),
+        }
+    }
 }
 
 /// The number of tokens of an alias at the start, with its column names.

@@ -17,6 +17,8 @@ pub enum UtilityTree {
         session: bool,
         modes: TransactionModes,
     },
+    /// SET TRANSACTION SNAPSHOT.
+    SetSnapshot(String),
     /// LOCK, LISTEN, DECLARE and the like.
     Session(SessionTree),
     /// FETCH, or MOVE.

@@ -144,6 +144,11 @@ pub fn wall_seconds() -> u64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
+/// The same in microseconds.
+pub fn wall_micros() -> i64 {
+    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_micros() as i64
+}
+
 /// What the machine calls this process.
 pub fn process_id() -> u32 {
     std::process::id()

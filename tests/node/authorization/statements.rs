@@ -51,6 +51,7 @@ kinds!(BODIES, body_kind, B:
     B::Utility(U::Discard), B::Utility(U::Vacuum { .. }), B::Utility(U::Analyze { .. }), B::Utility(U::Accepted(_)),
     B::Utility(U::Empty), B::Utility(U::DiscardSequences), B::Utility(U::Listen(_)), B::Utility(U::Unlisten(_)),
     B::Utility(U::Notify { .. }), B::Utility(U::Lock { .. }), B::Utility(U::SetConstraints { .. }),
+    B::Utility(U::SetSnapshot(_)),
 );
 
 kinds!(ACCESS_STATEMENTS, access_kind, A:
@@ -325,6 +326,8 @@ fn every_kind_of_statement_has_a_case() {
     let mut covered: BTreeSet<&str> = cases(&text).flat_map(|case| kinds_of(case.statement)).collect();
     // Only multi-leader tables have this plan. It is that of UPDATE and DELETE in `OTHER_MODES`.
     covered.insert("B::ChangeFound(_)");
+    // It needs no privilege, but the id that another session has exported.
+    covered.insert("B::Utility(U::SetSnapshot(_))");
     let missing: Vec<_> = BODIES.iter().chain(ACCESS_STATEMENTS).filter(|kind| !covered.contains(*kind)).collect();
     assert!(missing.is_empty(), "these kinds have no case: {missing:?}");
 }

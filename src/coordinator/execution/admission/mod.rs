@@ -46,7 +46,11 @@ impl Deref for Admitted {
 impl Admitted {
     /// The same query, as planned for the [second run](super::host::locking::runs_again_on_fetch) of a cursor.
     pub async fn for_fetch(&self, connection: &Connection, plan: &CachedPlan, values: &[Value]) -> Result<Admitted> {
-        let statement = plan.for_one_run(connection, Some(values)).await?;
+        // Another plan would read as of another time.
+        if plan.last().has_open_time() {
+            return Ok(self.clone());
+        }
+        let statement = plan.for_one_run(connection, Some(values), true).await?;
         // What was admitted holds only while no schema change has come between the two plans.
         let is_same =
             statement.dependencies == self.dependencies && check_types(&statement.fields, &self.fields).is_ok();

@@ -12,12 +12,13 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
+            admission::clock::before_nested_reads,
             views::{
                 server_views::node_totals,
                 statistics_views::{Counters, timestamp},
             },
         },
-        state::{activity::cluster_activity::ClusterActivity, shared::Core},
+        state::{activity::cluster_activity::ClusterActivity, shared::Core, transaction::snapshots},
     },
     error::{Error, Result},
     rpc::activity::ActivityRequest,
@@ -25,6 +26,11 @@ use crate::{
 };
 
 pub async fn serve(execution: &mut Execution<'_>, call: BackendCall) -> Result<Value> {
+    if let BackendCall::ExportSnapshot = call {
+        before_nested_reads(execution).await?;
+        execution.transaction();
+        return snapshots::export(execution.connection).map(Value::text);
+    }
     let (session, connection) = (execution.connection.facts(), &*execution.connection);
     connection.cancel.race(answer(&connection.core, &session, call)).await
 }
@@ -69,6 +75,7 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
             .await
         }
         BackendCall::LogPosition => Ok(Value::bytea(node_totals(core, ["log_position"]).await?[0].to_be_bytes())),
+        BackendCall::ExportSnapshot => Err(Error::internal("a snapshot is exported without its transaction")),
         BackendCall::StartTime => Ok(timestamp(core.started_micros)),
         BackendCall::ClientAddress => client().map_or(Ok(Value::Null), |address| {
             text::parse(&address.ip().to_canonical().to_string(), DataType::of(TypeKind::Inet))

@@ -8,7 +8,12 @@ pub mod pinned;
 pub mod plan_size;
 pub mod stamp;
 
-use super::{multi, nested::tables_in_use::is_followed, query::past::PastCatalogs, read::pipelined};
+use super::{
+    multi,
+    nested::tables_in_use::is_followed,
+    query::past::{PastCatalogs, other_columns},
+    read::pipelined,
+};
 use crate::{
     base::{
         boxed::boxed,
@@ -196,7 +201,7 @@ impl CachedPlan {
             pinned::check_statement(connection, &statement)?;
         }
         if statement.multi_use != MultiUse::None && multi::scans_own_writes(connection, &statement) {
-            return boxed(self.for_one_run(connection, None)).await;
+            return boxed(self.for_one_run(connection, None, false)).await;
         }
         Ok(statement)
     }
@@ -223,6 +228,15 @@ impl CachedPlan {
         general: Arc<Statement>,
         values: &[Value],
     ) -> Result<Arc<Statement>> {
+        if general.has_open_time() {
+            let statement = self.for_one_run(connection, Some(values), false).await?;
+            if check_types(&statement.fields, &general.fields).is_ok() {
+                return Ok(statement);
+            }
+            // A relative time may have passed a schema change, which a new plan then follows.
+            self.invalidate();
+            return Err(other_columns());
+        }
         let is_current = || self.cached(connection).is_some_and(|cached| Arc::ptr_eq(&cached, &general));
         let mode = connection.settings.get("plan_cache_mode");
         if mode.as_deref() == Some("force_generic_plan") || values.len() != self.parameters.len() || !is_current() {
@@ -261,21 +275,21 @@ impl CachedPlan {
         bind_with_history(connection, &connection.catalog(), &self.style, prepare).await
     }
 
-    /// A plan for one run, which contains the transaction's writes to multi-leader tables. With the parameters of a cursor it is
-    /// the plan [for FETCH](sql::bind::BindState::is_for_fetch).
+    /// A plan for one run, which contains the transaction's writes to multi-leader tables. With the parameters it also
+    /// fixes open times. See also [`sql::bind::BindState::is_for_fetch`].
     pub(super) async fn for_one_run(
         &self,
         connection: &Connection,
-        of_cursor: Option<&[Value]>,
+        values: Option<&[Value]>,
+        is_for_fetch: bool,
     ) -> Result<Arc<Statement>> {
         let (catalog, own) = (connection.catalog(), connection.replicas().own);
         let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
         let prepare = |bind: &sql::BindContext| {
-            if let Some(values) = of_cursor {
-                bind.state.is_for_fetch.set(true);
-                if self.last().wants_values() && values.len() == types.len() {
-                    bind.state.given.replace(Given { values: values.to_vec(), only_nulls: false });
-                }
+            bind.state.is_for_fetch.set(is_for_fetch);
+            if let Some(values) = values.filter(|values| self.last().wants_values() && values.len() == types.len()) {
+                bind.state.given.replace(Given { values: values.to_vec(), only_nulls: false });
+                bind.state.fixes_times.set(true);
             }
             let (bind, buffer) = (sql::BindContext { fixes_clock: self.fixes_clock, ..*bind }, own.buffer());
             let buffer = buffer.as_deref();
@@ -465,7 +479,7 @@ impl Statistics for Known<'_> {
         Some(self.clock.get_or_init(|| {
             let connection = self.connection;
             let facts = SessionFacts { style: connection.settings.style().clone(), ..SessionFacts::default() };
-            let now = connection.core.shard.env().wall_micros();
+            let now = *self.past.now_micros.get_or_init(|| connection.core.shard.env().wall_micros());
             Context { transaction_micros: now, statement_micros: now, ..Context::of(Arc::new(facts)) }
         }))
     }

@@ -15,7 +15,12 @@ use crate::{
     sql::{expr::Context, plan::coordinated::PastScan},
     txn::ReadView,
 };
-use std::{cell::Cell, pin::Pin, rc::Rc, sync::Arc};
+use std::{
+    cell::{Cell, OnceCell},
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+};
 
 /// The different times of one statement. Each takes a whole catalog while the statement is planned.
 const TIMES_MAX: usize = 8;
@@ -25,6 +30,8 @@ const TIMES_MAX: usize = 8;
 pub struct PastCatalogs {
     fetched: Vec<Arc<PastCatalog>>,
     missing: Cell<Option<i64>>,
+    /// What relative times count from, in all runs of the binder.
+    pub now_micros: OnceCell<i64>,
 }
 
 impl PastCatalogs {
@@ -51,6 +58,12 @@ impl PastCatalogs {
         self.fetched.push(Arc::new(past));
         Ok(())
     }
+}
+
+/// The error for a statement that was described before its time was known, and has other result columns at that time.
+pub fn other_columns() -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, "the result has other columns at that time than were described")
+        .with_hint("Name the columns that have not changed, or write the time out as a timestamp.")
 }
 
 /// A scan of a past table, which starts when its first rows are needed.
@@ -88,6 +101,10 @@ impl PastFeed {
 
 async fn start(scan: &PastScan, parent: &Parent, core: &Core) -> Result<Query> {
     let (past, topology) = (&scan.past, core.shard.router().topology());
+    if past.time.is_open() {
+        let error = Error::unsupported("AS OF SYSTEM TIME with an interval or a parameter in this statement");
+        return Err(error.with_hint("Write the time out, such as '2026-03-01 14:30:00+00'."));
+    }
     let snapshot = Rc::new(history::pin(core.shard.kv(), past.time).await?);
     for keyspace in &past.keyspaces {
         history::check_kept(&topology, past.time, &past.table, keyspace)?;

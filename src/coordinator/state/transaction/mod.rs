@@ -8,6 +8,7 @@ pub mod notifications;
 pub mod open_cursors;
 pub mod pending_work;
 pub mod replica_constraints;
+pub mod snapshots;
 pub mod subtransaction;
 pub mod visibility;
 
@@ -39,6 +40,8 @@ pub struct SessionTransaction {
     pub(super) link: Option<kv::Link>,
     /// At the same positions as those of `kv`.
     savepoints: Vec<Savepoint>,
+    /// The snapshots that others may import until it ends.
+    exports: Vec<kv::exports::SnapshotExport>,
     /// What now() says, in microseconds since the Unix epoch.
     pub started_micros: i64,
 }
@@ -66,6 +69,7 @@ impl SessionTransaction {
             locks_before_change: 0,
             link: None,
             savepoints: Vec::new(),
+            exports: Vec::new(),
             started_micros: kv.router().env().wall_micros(),
         }
     }
@@ -84,6 +88,7 @@ impl SessionTransaction {
             locks_before_change: _,
             link: _,
             savepoints: _,
+            exports: _,
             started_micros: _,
         } = self;
         kv.catalog_change().is_none() && pending.is_empty()

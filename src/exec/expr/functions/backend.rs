@@ -6,7 +6,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    error::{Error, Result},
+    error::Result,
     sql::expr::{
         host,
         kinds::{ANY, BOOL, INET, INT4, INT4_ARRAY, INT8, OID, TEXT, TIMESTAMPTZ},
@@ -29,6 +29,7 @@ pub enum BackendCall {
     ResetStatements,
     /// Zeroes the counters of the session's database and its tables.
     ResetCounters,
+    ExportSnapshot,
     StartTime,
     /// The bytes that the logs of this node have taken since they were created.
     LogPosition,
@@ -63,9 +64,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     hosted("pg_stat_reset", &[], VOID, |_, _| ask(BackendCall::ResetCounters)),
     hosted("pg_restore_relation_stats", &[ANY], BOOL, |_, all| restore_statistics(all, false)).variadic().nullable(),
     hosted("pg_restore_attribute_stats", &[ANY], BOOL, |_, all| restore_statistics(all, true)).variadic().nullable(),
-    hosted("pg_export_snapshot", &[], TEXT, |_, _| {
-        Err(Error::unsupported("exporting a snapshot").with_hint("Run pg_dump without --jobs."))
-    }),
+    hosted("pg_export_snapshot", &[], TEXT, |_, _| ask(BackendCall::ExportSnapshot)),
     hosted("pg_postmaster_start_time", &[], TIMESTAMPTZ, |_, _| ask(BackendCall::StartTime)),
     // A node reads its configuration only when it starts.
     hosted("pg_conf_load_time", &[], TIMESTAMPTZ, |_, _| ask(BackendCall::StartTime)),

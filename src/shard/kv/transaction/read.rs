@@ -6,13 +6,13 @@ use crate::{
         ids::{IndexId, TableId, TabletId},
         time::Timestamp,
     },
-    catalog::Table,
+    catalog::{Catalog, Table},
     error::Result,
     rpc::{Reread, calls},
     tablet::LocalRead,
     txn::{Expected, ReadView, Snapshot},
 };
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 impl Transaction {
     /// Its snapshot, if it has taken one. The versions that a snapshot sees are kept as long as a clone of it exists.
@@ -42,6 +42,12 @@ impl Transaction {
         let hold = self.reads.hold.upgrade().unwrap_or_default();
         self.reads.hold = Rc::downgrade(&hold);
         hold
+    }
+
+    /// Takes another transaction's snapshot as its first, and never moves it. `catalog` is the committed one at that time.
+    pub fn adopt_snapshot(&mut self, snapshot: Snapshot, catalog: Arc<Catalog>) {
+        (self.snapshot, self.reads.catalog) = (Some(Rc::new(snapshot)), Some(catalog));
+        self.reads.pin();
     }
 
     /// Exchanges the snapshot, and what was read at it, for a nested statement that has its own.

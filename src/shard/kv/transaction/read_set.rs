@@ -155,7 +155,7 @@ impl ReadSet {
     }
 
     /// From here on the snapshot stays, unless the running statement is undone.
-    fn pin(&mut self) {
+    pub fn pin(&mut self) {
         self.unknown = true;
     }
 

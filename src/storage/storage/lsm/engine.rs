@@ -21,8 +21,10 @@ use super::manifest::reached::Extent;
 use super::memory::{Account, Usage};
 use super::memtable::Memtable;
 use super::options::Options;
+use super::recent::RecentWrites;
 use super::resident;
 use super::retention::{Gone, Provisional, Resolution, View};
+use super::statistics::Counters;
 use super::version::{Sealed, Snapshot, Version};
 use super::warm::Warming;
 use crate::base::{row::long::Unread, time::Timestamp};
@@ -48,17 +50,6 @@ pub struct Hooks {
     pub on_flush: Option<OnFlush>,
     pub before_flush: Option<BeforeFlush>,
     pub on_flushed: Option<OnFlushed>,
-}
-
-/// Figures that only go up.
-#[derive(Default)]
-pub struct Counters {
-    pub flushes: Cell<u64>,
-    pub compactions: Cell<u64>,
-    pub moves: Cell<u64>,
-    pub compaction_bytes_read: Cell<u64>,
-    pub compaction_bytes_written: Cell<u64>,
-    pub throttled_micros: Cell<u64>,
 }
 
 /// See the module.
@@ -102,6 +93,7 @@ pub struct Engine {
     /// Key ranges to compact. A request that its caller has dropped is not carried on.
     pub compact_requests: RefCell<VecDeque<Weak<Request>>>,
     pub cleanup: Rc<Cleanup>,
+    pub recent: RecentWrites,
     pub warming: Warming,
     /// Its part of the core's memory.
     pub account: Account,
@@ -129,6 +121,7 @@ impl Engine {
             env: env.clone(),
             account: Account::new(store.memory.clone()),
             cleanup: Rc::default(),
+            recent: RecentWrites::default(),
             warming: Warming::default(),
             newest_applied: Cell::default(),
             store,
@@ -223,6 +216,7 @@ impl Engine {
                     self.cleanup.note_delete();
                 }
                 self.long.note_key(key);
+                self.recent.note_write(key, at, &provisional);
                 self.applied_bytes.update(|bytes| bytes + key.len() + value.map_or(0, <[u8]>::len));
                 if !resident.is_empty() {
                     let bytes = resident::entry_bytes(&resident, key, value);
@@ -354,6 +348,7 @@ impl Engine {
             self.seal();
         }
         self.count_resident(&memtable);
+        self.recent.note_bulk(&memtable);
         self.cleanup.gaps.note_load(|first, last| memtable.touches(first, last));
         self.push_sealed(&self.current(), memtable);
     }

@@ -3,7 +3,18 @@
 use super::compaction::pick::level_zero_depth;
 use super::engine::Engine;
 use super::throttle::Debt;
-use std::collections::BTreeSet;
+use std::{cell::Cell, collections::BTreeSet};
+
+/// Figures that only go up.
+#[derive(Default)]
+pub struct Counters {
+    pub flushes: Cell<u64>,
+    pub compactions: Cell<u64>,
+    pub moves: Cell<u64>,
+    pub compaction_bytes_read: Cell<u64>,
+    pub compaction_bytes_written: Cell<u64>,
+    pub throttled_micros: Cell<u64>,
+}
 
 /// Figures for metrics and budgets; bytes are memory unless they say disk. Limits, the cache, read-ahead and resident data are
 /// those of all trees that share their memory with this one.

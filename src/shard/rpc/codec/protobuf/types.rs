@@ -41,10 +41,14 @@ use crate::{
         plan::Node,
         program::change::Applied,
     },
-    storage::{log::Statistics as LogStatistics, lsm::Statistics as LsmStatistics},
+    storage::{
+        log::Statistics as LogStatistics,
+        lsm::{CommittedVersion, Statistics as LsmStatistics, VersionCursor, VersionPage, VersionQuery, VersionSource},
+    },
     tablet::{
         raft::{Ailing, Ailment, FollowerTerm},
         reads::{BatchView, TabletKeys, TabletValues},
+        versions::WrittenStorages,
     },
     txn::{
         AdvisoryKey, Decision, Expected, KeyState, LoadStep, LockInfo, LockRequest, LockTarget, MigrationToken,
@@ -135,6 +139,14 @@ oneof!(Reread { 1 Key(key), 2 Scans { 1 plan, 2 context } });
 message!(Span { 1 keyspace, 2 positions });
 message!(Wanted { 1 span, 2 since, 3 from, 4 until });
 message!(Page { 1 writes, 2 next, 3 at });
+
+// The change stream.
+message!(VersionQuery { 1 since, 2 until, 3 sources });
+message!(VersionSource { 1 prefix, 2 with_previous });
+message!(VersionCursor { 1 key, 2 at });
+message!(VersionPage { 1 versions, 2 next, 3 steps });
+message!(CommittedVersion { 1 key, 2 at, 3 value, 4 previous });
+message!(WrittenStorages { 1 tablet, 2 storages });
 
 // Errors.
 message!(NotOwner { 1 leader, 2 replicas });

@@ -10,6 +10,7 @@ use crate::storage::lsm::{Bulk, DeletedRange, Gone, Lsm, Options, Resolution, Re
 use std::collections::{BTreeMap, BTreeSet};
 use std::{path::Path, path::PathBuf, rc::Rc};
 
+mod changes;
 mod checks;
 
 type Write = (Vec<u8>, Option<Vec<u8>>);
