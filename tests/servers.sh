@@ -63,3 +63,17 @@ start_postgres() {
 stop_postgres() { [ -z "$postgres" ] || { as_postgres pg_ctl -D "$postgres" -m immediate -s stop || true; rm -rf "$postgres"; }; }
 
 show_logs() { tail -n 40 "$work/nodes.log" "$work"/cluster/*.log 2> /dev/null || true; }
+
+# Installs PostgreSQL 18 and SeaweedFS for tests/changes, unless their variables are set. They stay off the PATH, where other
+# tests expect PostgreSQL 15.
+install_peers() {
+  # PostgreSQL runs as another user.
+  chmod go+x "$work"
+  install_peer POSTGRES18_BIN postgresql=18 && install_peer SEAWEEDFS_BIN seaweedfs=4.18
+}
+
+install_peer() {
+  local folder=$work/${2%=*}
+  [ -z "${!1:-}" ] || return 0
+  (umask 022 && timeout 600 micromamba create -y -q -p "$folder" -c conda-forge "$2" > /dev/null) && export "$1=$folder/bin"
+}

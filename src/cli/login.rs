@@ -44,6 +44,11 @@ pub struct LoginArgs {
 }
 
 impl LoginArgs {
+    /// Of these flags, only `--no-password` applies to a command's second server.
+    pub fn for_other_server(&self, user: String, password_file: Option<PathBuf>) -> LoginArgs {
+        LoginArgs { user: Some(user), password_file, no_password: self.no_password, ..LoginArgs::default() }
+    }
+
     /// The mode and the root certificate: from the flags, else from a URL, else from the environment. A root certificate alone
     /// means `verify-full`.
     pub fn tls(&self, mode: Option<SslMode>, root: Option<PathBuf>) -> Result<(Option<SslMode>, Option<PathBuf>)> {

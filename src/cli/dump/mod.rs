@@ -29,7 +29,7 @@ Examples:
   distdb dump --database shop --schema-only --no-owner";
 
 /// For the dump and for its restore, whatever the role or the database has stored.
-const SETTINGS: &str = "\
+pub const SETTINGS: &str = "\
 SET statement_timeout = 0;
 SET transaction_timeout = 0;
 SET idle_in_transaction_session_timeout = 0;
@@ -123,7 +123,8 @@ fn begin(connection: &mut Connection, listing: &str) -> Result<Vec<Step>> {
     Err(changed("the schema keeps changing"))
 }
 
-fn list(connection: &mut Connection, listing: &str) -> Result<Vec<Step>> {
+/// The steps that a query of `distdb_dump` returns.
+pub fn list(connection: &mut Connection, listing: &str) -> Result<Vec<Step>> {
     let rows = connection.query(listing).map_err(|error| match error.message().contains("distdb_dump(") {
         true => other_release(),
         false => error,

@@ -13,9 +13,12 @@ use crate::{
 };
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
-use postgres_protocol::message::{
-    backend::{DataRowBody, ErrorFields, Message, RowDescriptionBody},
-    frontend,
+use postgres_protocol::{
+    authentication::md5_hash,
+    message::{
+        backend::{COPY_OUT_RESPONSE_TAG, DataRowBody, ErrorFields, Message, RowDescriptionBody},
+        frontend,
+    },
 };
 use std::{
     fmt::Display,
@@ -34,7 +37,9 @@ const READ_BYTES: usize = 64 << 10;
 const INCOMING_BYTES_MAX: usize = 4 * WIRE_BATCH_BYTES_MAX;
 /// Rows that [`Connection::query`] collects. It is for catalog queries.
 const COLLECTED_ROWS_MAX: usize = 1 << 20;
+const COPY_BOTH_RESPONSE_TAG: u8 = b'W';
 
+const NO_METHOD: &str = "the server authenticates with neither SCRAM-SHA-256 nor MD5";
 const NO_SCRAM: &str = "the server does not authenticate with SCRAM-SHA-256, so it is not a distdb node";
 const UNPROVEN: &str = "the server did not prove that it knows the password";
 const OTHER_PROTOCOL: &str = "the answer is not in the PostgreSQL protocol; is this the HTTP port?";
@@ -73,6 +78,7 @@ pub enum Event {
     Notice(Notice),
     /// The node waits for [`Connection::copy_data`].
     CopyIn,
+    /// Also the start of a replication stream.
     CopyOut,
     CopyData(bytes::Bytes),
     Ready,
@@ -93,6 +99,8 @@ pub struct Connection {
     is_lost: bool,
     /// Longest silence of the node. `None` waits without limit.
     timeout: Option<Duration>,
+    /// The time waited since the last bytes came.
+    silence: Duration,
 }
 
 impl Connection {
@@ -132,6 +140,7 @@ impl Connection {
             is_cancel_sent: false,
             is_lost: false,
             timeout: Some(target.connect_timeout),
+            silence: Duration::ZERO,
         };
         let own = [("user", target.user.as_str()), ("database", &target.database), ("client_encoding", "UTF8")];
         let more = target.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -165,6 +174,11 @@ impl Connection {
                     self.send(|out| frontend::sasl_initial_response(mechanism, scram.message(), out))?;
                     exchange = Some(scram);
                 }
+                (Message::AuthenticationMd5Password(body), None) if target.may_be_postgres => {
+                    let Some(password) = target.password.given()? else { return Ok(false) };
+                    let hash = md5_hash(target.user.as_bytes(), password.text.as_bytes(), body.salt());
+                    self.send(|out| frontend::password_message(hash.as_bytes(), out))?;
+                }
                 (Message::AuthenticationSaslContinue(body), Some(scram)) => {
                     scram.update(body.data()).map_err(|cause| self.lost(cause))?;
                     self.send(|out| frontend::sasl_response(scram.message(), out))?;
@@ -183,7 +197,7 @@ impl Connection {
                 }
                 (Message::NoticeResponse(_), _) => {}
                 (_, Some(_)) => return Err(self.lost(UNPROVEN)),
-                (_, None) => return Err(self.lost(NO_SCRAM)),
+                (_, None) => return Err(self.lost(if target.may_be_postgres { NO_METHOD } else { NO_SCRAM })),
             }
         }
     }
@@ -248,11 +262,20 @@ impl Connection {
     /// Sends a piece of COPY data. Returns `false` once the node has answered, which means that the COPY has failed.
     pub fn copy_data(&mut self, data: &[u8]) -> Result<bool> {
         self.send(|out| frontend::CopyData::new(data).map(|message| message.write(out)))?;
+        self.fill_at_once()?;
+        Ok(self.input.first() != Some(&b'E'))
+    }
+
+    /// Whether a message has begun to arrive. It does not wait.
+    pub fn has_input(&mut self) -> Result<bool> {
+        Ok(!self.input.is_empty() || self.fill_at_once()?)
+    }
+
+    fn fill_at_once(&mut self) -> Result<bool> {
         self.stream.tcp().set_nonblocking(true).map_err(|cause| self.lost(cause))?;
         let filled = self.fill();
         self.stream.tcp().set_nonblocking(false).map_err(|cause| self.lost(cause))?;
-        filled?;
-        Ok(self.input.first() != Some(&b'E'))
+        filled
     }
 
     /// Ends the COPY data. With a `failure`, the node loads nothing and answers with an error.
@@ -269,11 +292,20 @@ impl Connection {
     /// Waits for the next event.
     pub fn next(&mut self) -> Result<Event> {
         loop {
-            let message = self.receive()?;
-            if let Some(event) = self.event(message).map_err(|cause| self.lost(cause))? {
+            if let Some(event) = self.poll()? {
                 return Ok(event);
             }
         }
+    }
+
+    /// The next event, or `None` after a silence of [`POLL_INTERVAL`].
+    pub fn poll(&mut self) -> Result<Option<Event>> {
+        while let Some(message) = self.poll_message()? {
+            if let Some(event) = self.event(message).map_err(|cause| self.lost(cause))? {
+                return Ok(Some(event));
+            }
+        }
+        Ok(None)
     }
 
     fn event(&mut self, message: Message) -> io::Result<Option<Event>> {
@@ -303,7 +335,14 @@ impl Connection {
     }
 
     fn receive(&mut self) -> Result<Message> {
-        let mut silence = Duration::ZERO;
+        loop {
+            if let Some(message) = self.poll_message()? {
+                return Ok(message);
+            }
+        }
+    }
+
+    fn poll_message(&mut self) -> Result<Option<Message>> {
         loop {
             self.cancel_if_interrupted();
             // The parser reserves as much memory as the header announces.
@@ -312,12 +351,17 @@ impl Connection {
             {
                 return Err(self.lost(OTHER_PROTOCOL));
             }
-            if let Some(message) = Message::parse(&mut self.input).map_err(|cause| self.lost(cause))? {
-                return Ok(message);
+            // The parser lacks this message, which has the same fields.
+            if self.input.first() == Some(&COPY_BOTH_RESPONSE_TAG) {
+                self.input[0] = COPY_OUT_RESPONSE_TAG;
             }
-            silence = if self.fill()? { Duration::ZERO } else { silence + POLL_INTERVAL };
-            if self.timeout.is_some_and(|timeout| silence >= timeout) {
-                return Err(self.lost("timed out"));
+            if let Some(message) = Message::parse(&mut self.input).map_err(|cause| self.lost(cause))? {
+                return Ok(Some(message));
+            }
+            if !self.fill()? {
+                self.silence += POLL_INTERVAL;
+                let is_over = self.timeout.is_some_and(|timeout| self.silence >= timeout);
+                return if is_over { Err(self.lost("timed out")) } else { Ok(None) };
             }
         }
     }
@@ -328,6 +372,7 @@ impl Connection {
             Ok(0) => Err(self.lost("closed by the node")),
             Ok(length) => {
                 self.input.extend_from_slice(&self.chunk[..length]);
+                self.silence = Duration::ZERO;
                 Ok(true)
             }
             Err(cause) if is_pause(&cause) => Ok(false),
@@ -335,7 +380,8 @@ impl Connection {
         }
     }
 
-    fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {
+    /// Sends the messages that `write` encodes.
+    pub fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {
         let mut message = BytesMut::new();
         write(&mut message)
             .map_err(|cause| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot send this: {cause}")))?;

@@ -1,6 +1,6 @@
-//! A blocking client of the PostgreSQL protocol, for `distdb sql` and `distdb import`.
+//! A blocking client of the PostgreSQL protocol, for the commands that run SQL.
 //!
-//! It uses simple queries and the text format only. The `postgres` crate would bring a second runtime into the binary.
+//! It uses the text format only. The `postgres` crate would bring a second runtime into the binary.
 
 mod connection;
 mod relation;

@@ -15,6 +15,8 @@ use rustls::ClientConfig;
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 const DEFAULT_DATABASE: &str = "distdb";
+const POSTGRES_PORT: u16 = 5432;
+const POSTGRES_USER: &str = "postgres";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags that select a node. They override the parts of a URL.
@@ -46,12 +48,28 @@ pub struct Target {
     /// `None` if TLS is not to be tried.
     pub tls: Option<Arc<ClientConfig>>,
     pub requires_tls: bool,
+    /// Allows MD5 authentication, for which a node never asks.
+    pub may_be_postgres: bool,
     pub connect_timeout: Duration,
     /// Further parameters of the startup message.
     pub parameters: Vec<(String, String)>,
 }
 
 impl TargetArgs {
+    /// A second server, which only a URL names. It has PostgreSQL's defaults.
+    pub fn resolve_source(&self, url: &str, password_file: Option<PathBuf>, program: &str) -> Result<Target> {
+        let hinted = |error: Error| error.with_hint("Write the source like postgresql://postgres@db1:5432/shop.");
+        let parts = Url::parse(url).map_err(hinted)?;
+        let user = parts.user.unwrap_or_else(|| POSTGRES_USER.into());
+        let flags = TargetArgs {
+            host: Some(parts.host.ok_or_else(|| hinted(invalid("it has no host")))?),
+            pg_port: parts.port.or(Some(POSTGRES_PORT)),
+            database: parts.database.or_else(|| Some(user.clone())),
+            login: self.login.for_other_server(user, password_file),
+        };
+        Ok(Target { may_be_postgres: true, ..flags.resolve(Some(url), program)? })
+    }
+
     /// Combines the flags with a URL. `program` is the default `application_name`.
     pub fn resolve(self, url: Option<&str>, program: &str) -> Result<Target> {
         let mut url = url.map(Url::parse).transpose()?.unwrap_or_default();
@@ -72,6 +90,7 @@ impl TargetArgs {
             password: Arc::new(self.login.password(url.password)?),
             tls: (mode != SslMode::Disable).then(|| client_config(mode, root.as_deref()).map(Arc::new)).transpose()?,
             requires_tls: mode >= SslMode::Require,
+            may_be_postgres: false,
             host,
             port,
             database: self.database.or(url.database).unwrap_or_else(|| DEFAULT_DATABASE.into()),
