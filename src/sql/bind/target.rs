@@ -18,7 +18,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Catalog, Column, Privileges, StoredSql, Table, TableKind, TriggerEvent, View, publication},
+    catalog::{Column, Privileges, StoredSql, Table, TableKind, TriggerEvent, View, publication},
     error::{Error, Result},
     sql::{
         expr::Expr,
@@ -158,10 +158,10 @@ impl Target {
 }
 
 /// A statement needs UPDATE or DELETE on its target exactly if it may update or delete rows there.
-fn check_replica_identity(catalog: &Catalog, table: &Table, needed: Privileges) -> Result<()> {
+fn check_replica_identity(binder: &Binder<'_>, table: &Table, needed: Privileges) -> Result<()> {
     for (privilege, event) in [(Privileges::UPDATE, TriggerEvent::Update), (Privileges::DELETE, TriggerEvent::Delete)] {
-        if needed.contains(privilege) {
-            publication::check_change(catalog, table, event)?;
+        if needed.contains(privilege) && !binder.lookup.only_describes {
+            publication::check_change(binder.context.catalog, table, event)?;
         }
     }
     Ok(())
@@ -202,7 +202,7 @@ impl Binder<'_> {
         // The policies are put on the scan that has this very descriptor.
         let table = if secured.is_some() { Arc::new(Table::clone(&table)) } else { table };
         self.check_changeable(&table)?;
-        check_replica_identity(self.context.catalog, &table, privileges)?;
+        check_replica_identity(self, &table, privileges)?;
         let is_stored = view.is_none() && !matches!(self.lookup.mode, Mode::Searching);
         let present = is_stored.then(|| scan(&table, false).1);
         let whole_row = self.lookup.whole_row_columns(table.id.0, present.as_deref().unwrap_or_default());
@@ -264,7 +264,7 @@ impl Binder<'_> {
     /// Notes that the statement needs more privileges on its target.
     pub(super) fn need_on_target(&mut self, target: &Target, privileges: Privileges) -> Result<()> {
         target.is_read.update(|is_read| is_read || privileges.contains(Privileges::SELECT));
-        check_replica_identity(self.context.catalog, &target.table, privileges)?;
+        check_replica_identity(self, &target.table, privileges)?;
         let privileges = privileges | Privileges::BY_COLUMNS;
         match target.is_view() {
             false => self.need(&target.table, privileges),

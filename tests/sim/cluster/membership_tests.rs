@@ -462,3 +462,31 @@ fn a_node_on_an_older_copy_of_its_disk_is_brought_up_to_date() {
         assert_rows(&scenario, third, 120).await;
     });
 }
+
+#[test]
+fn publications_and_row_expiry_wait_for_the_last_upgrade() {
+    const CHANGES: [&str; 4] = [
+        "CREATE PUBLICATION p",
+        "ALTER TABLE t REPLICA IDENTITY FULL",
+        "CREATE ROLE reader REPLICATION",
+        "ALTER TABLE t SET (ttl = '1 day', ttl_column = at)",
+    ];
+    with_machines_of(plan(1), |scenario| async move {
+        let [old, _, upgraded] = &scenario.machines.all[..] else { panic!("three nodes") };
+        let lacking = Features((1 << Feature::ChangeStreams as u32) | (1 << Feature::RowExpiry as u32));
+        old.build.borrow_mut().features = Features::supported().without(lacking);
+        scenario.begin_with_table().await;
+        scenario.env.sleep(BALANCED).await;
+        insist(&scenario, upgraded, "CREATE TABLE t (at date)").await;
+        for change in CHANGES {
+            let refused = ask(&mut session(upgraded), change).await.unwrap_err();
+            assert_eq!(refused.state(), SqlState::FEATURE_NOT_SUPPORTED, "{change}: {refused:?}");
+        }
+
+        old.build.replace(Build::current());
+        restart(&scenario, old).await;
+        for change in CHANGES {
+            insist(&scenario, upgraded, change).await;
+        }
+    });
+}

@@ -1,0 +1,96 @@
+"""Publications and row expiry as other programs see them: PostgreSQL's tools, dumps, restores and Prometheus."""
+
+import re
+import sys
+from contextlib import closing
+from http.client import HTTPConnection
+
+from servers import HOST, PATIENCE_SECONDS, Node, Server, Servers, main, postgres_program, wait_for
+
+TABLES = """CREATE SCHEMA s; CREATE TABLE s.log (line text);
+    CREATE TABLE t (id int NOT NULL CONSTRAINT t_id UNIQUE, shown text, secret text)"""
+PUBLICATIONS = """ALTER TABLE t REPLICA IDENTITY USING INDEX t_id; ALTER TABLE s.log REPLICA IDENTITY FULL;
+    CREATE PUBLICATION "Some" FOR TABLE t (id, shown) WHERE (id > 1); COMMENT ON PUBLICATION "Some" IS 'a note';
+    CREATE PUBLICATION logs FOR TABLES IN SCHEMA s WITH (publish = 'insert, delete')"""
+FACTS = """SELECT pubname, pubupdate, obj_description(p.oid, 'pg_publication'), tablename, attnames, rowfilter, relreplident
+    FROM pg_publication p JOIN pg_publication_tables USING (pubname) JOIN pg_class ON relname = tablename ORDER BY tablename"""
+
+
+def psql(servers: Servers, server: Server, *arguments: str, database: str | None = None) -> str:
+    return servers.run([postgres_program("psql"), "-X", "-v", "ON_ERROR_STOP=1", server.url(database), *arguments])
+
+
+def copy_by_dump(servers: Servers, node: Node, database: str) -> None:
+    servers.distdb("dump", "--pg-port", node.pg_port, "--output", "dump.sql")
+    node.sql(f"CREATE DATABASE {database}")
+    psql(servers, node, "-f", "dump.sql", database=database)
+
+
+def metric(node: Node, name: str) -> float | None:
+    with closing(HTTPConnection(HOST, node.http_port, timeout=PATIENCE_SECONDS)) as http:
+        http.request("GET", "/metrics")
+        text = http.getresponse().read().decode()
+    found = re.search(rf'^distdb_row_expiry_{name}{{.*table="distdb.public.t".*}} (.*)$', text, re.MULTILINE)
+    return float(found[1]) if found else None
+
+
+def tools(servers: Servers) -> None:
+    node, postgres = servers.node(), servers.postgres("wal_retrieve_retry_interval=100ms")
+    node.sql(f"{TABLES}; {PUBLICATIONS}")
+    assert '"public.t" (id, shown) WHERE (id > 1)' in psql(servers, node, "-c", r"\dRp+")
+    assert '"Some" (id, shown) WHERE (id > 1)' in psql(servers, node, "-c", r"\d t")
+    copy_by_dump(servers, node, "copied")
+    servers.run([postgres_program("pg_dump"), node.url(), "--no-owner", "-f", "plain.sql"])
+    psql(servers, postgres, "-f", "plain.sql")
+    assert len(node.sql(FACTS)) == 2
+    assert node.sql(FACTS) == node.sql(FACTS, "copied") == postgres.sql(FACTS)
+
+    node.sql("INSERT INTO t VALUES (1, 'a', 'x'), (2, 'b', 'y'); INSERT INTO s.log VALUES ('old')")
+    postgres.sql(f"""CREATE SUBSCRIPTION copy CONNECTION '{node.url()}' PUBLICATION "Some", logs""")
+    wait_for("the filtered copy", lambda: postgres.sql("SELECT * FROM t, s.log") == [(2, "b", None, "old")])
+    node.sql("ALTER TABLE s.log ADD at date DEFAULT '2000-01-01', SET (ttl = '1 day', ttl_column = at, ttl_paused)")
+    postgres.sql("ALTER TABLE s.log ADD at date DEFAULT '2000-01-01'")
+    node.sql("ALTER TABLE s.log RESET (ttl_paused)")
+    wait_for("the delete of the expired row", lambda: not postgres.sql("TABLE s.log"))
+
+    later = psql(servers, node, "-c", "CREATE TABLE s.m (k int PRIMARY KEY) WITH (replication = 'multi')")
+    assert later.count('publication "logs" leaves out s.m (a multi-leader table)') == 1, later
+    whole = psql(servers, node, "-c", "CREATE PUBLICATION whole FOR ALL TABLES")
+    assert "leaves out s.m" in whole and "leaves out kv.records" in whole, whole
+
+
+def expiry(servers: Servers) -> None:
+    node = servers.node()
+    node.sql(
+        """CREATE TABLE t (k int PRIMARY KEY, at timestamptz) WITH (ttl = '1s', ttl_column = at);
+        CREATE TABLE child (k int REFERENCES t);
+        INSERT INTO t SELECT generate_series(1, 3), now() - interval '2 hours'; INSERT INTO child VALUES (1)"""
+    )
+    wait_for("the deletes", lambda: metric(node, "deleted_rows_total") == 2 and metric(node, "errors_total"))
+    assert (metric(node, "lag_seconds") or 0) > 3600
+    node.process.wait_for_output("expired rows of table public.t")
+
+    paused = "SELECT count(*) FROM pg_class WHERE 'ttl_paused=true' = ANY (reloptions)"
+    assert node.value(paused) == 0
+    for kind, flags in {"files": [], "logical": ["--logical"]}.items():
+        servers.distdb("backup", kind, "--http-port", node.http_port, *flags)
+        servers.distdb("restore", kind, "--data-dir", f"from-{kind}")
+        restored = servers.node(data=servers.folder / f"from-{kind}")
+        assert restored.value(paused) == 1
+        restored.sql("ALTER TABLE t RESET (ttl_paused)")
+        restored.kill()
+        restored.start()
+        assert restored.value(paused) == 0
+    copy_by_dump(servers, node, "copied")
+    servers.distdb("restore", "logical", "--table", "t", "--as", "old", "--http-port", node.http_port)
+    assert node.value(paused) == node.value(paused, "copied") == 1
+
+    node.sql("DROP TABLE child")
+    wait_for("the last delete", lambda: metric(node, "lag_seconds") == 0 and not node.sql("TABLE t"))
+    assert node.value("SELECT k FROM old") == 1
+    node.sql("DROP TABLE t")
+    wait_for("the end of the metrics", lambda: metric(node, "paused") is None)
+
+
+if __name__ == "__main__":
+    sys.exit(main([tools, expiry]))
