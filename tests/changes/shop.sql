@@ -54,7 +54,7 @@ CREATE FUNCTION largest() RETURNS SETOF large LANGUAGE sql BEGIN ATOMIC SELECT *
 CREATE FUNCTION top() RETURNS int IMMUTABLE LANGUAGE sql RETURN 1000;
 CREATE FUNCTION fits(n numeric) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n < top(); END';
 CREATE FUNCTION rest_of(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT public.top() - n';
-CREATE INDEX ON orders (rest_of(id));
+CREATE INDEX ON heap (rest_of(length(raw)));
 ALTER TABLE orders ADD CHECK (fits(total));
 CREATE PROCEDURE rest(INOUT n int, VARIADIC t text[]) LANGUAGE plpgsql AS 'BEGIN END';
 CREATE MATERIALIZED VIEW sums AS SELECT customer, sum(total) FROM orders GROUP BY 1;
