@@ -426,11 +426,11 @@ def fill_streams(node: Node) -> list[str]:
         CREATE PUBLICATION shop FOR TABLE item (id, name) WHERE (name <> 'filtered'), note;
         CREATE PUBLICATION inserts FOR ALL TABLES WITH (publish = 'insert');
         SELECT pg_create_logical_replication_slot('expired', 'pgoutput');""")
-    setting = f"http://127.0.0.1:{node.http}/cluster/set?name=slot_retention&value="
-    HTTP.open(f"{setting}1", b"").close()
+    setting = [node.process.args[0], "setting", "set", "--http-port", str(node.http), "slot-retention"]
+    subprocess.run([*setting, "1"], check=True)
     while node.sql("SELECT wal_status FROM pg_replication_slots") != ["lost"]:
         time.sleep(0.1)
-    HTTP.open(f"{setting}100000", b"").close()
+    subprocess.run([*setting, "100000"], check=True)
     node.sql("""SELECT pg_create_logical_replication_slot('feed', 'pgoutput'); DELETE FROM note;
         INSERT INTO item VALUES (1, 'truncated', 'withheld'), (2, 'filtered', ''); VACUUM; TRUNCATE item;
         INSERT INTO item VALUES (3, 'latest', '');""")
