@@ -257,6 +257,7 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
             Command::ReleaseFiles { hold } => holds.release(&hold),
             Command::BeginBackup(options) => Box::pin(holds.exports().begin(&shard, options)).await,
             Command::ReadBackup { backup, page } => Box::pin(holds.exports().read(&shard, &backup, page)).await,
+            Command::Follow { slot, reader, step } => holds.exports().feeds.run(&shard, slot, reader, step).await,
             Command::EndBackup { backup, is_stored } => holds.exports().end(&backup, is_stored),
         }
     })

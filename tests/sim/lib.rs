@@ -26,6 +26,8 @@ mod migration_tests;
 #[cfg(test)]
 mod node_backup_tests;
 #[cfg(test)]
+mod point_in_time_tests;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod thread_tests;

@@ -2,7 +2,7 @@
 
 use super::parameters::percent_decode;
 use crate::{
-    base::{system_time, text::Style},
+    base::{system_time, text::Style, time::Timestamp},
     coordinator::ExportOptions,
 };
 
@@ -15,6 +15,17 @@ pub struct RebuildOptions {
     pub accepts_data_loss: bool,
     /// Rebuilds nothing, but empties the list of rolled-back transactions.
     pub dismisses_rollbacks: bool,
+}
+
+/// A request of `distdb backup --follow`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FollowStep {
+    /// `POST /backup/follow[?create=BOOLEAN]`
+    Begin { creates: bool },
+    /// `POST /backup/changes?stored=POSITION[&sample=BOOLEAN]`
+    Read { stored: Timestamp, samples: bool },
+    /// `POST /backup/unfollow[?drop=BOOLEAN]`
+    End { drops: bool },
 }
 
 /// A command. The listener parses it and the node carries it out.
@@ -48,6 +59,8 @@ pub enum Command {
     ReadBackup { backup: String, page: u64 },
     /// `POST /backup/end?backup=NAME&stored=BOOLEAN`
     EndBackup { backup: String, is_stored: bool },
+    /// A [`FollowStep`] with `slot=NAME&reader=NAME`
+    Follow { slot: String, reader: String, step: FollowStep },
 }
 
 impl Command {
@@ -58,6 +71,7 @@ impl Command {
             pairs.into_iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_string())
         };
         let flag = |name: &str| value(name).map_or(Some(false), |value| value.parse().ok());
+        let follow = |step| Some(Command::Follow { slot: value("slot")?, reader: value("reader")?, step });
         match path {
             "/cluster/token" => Some(Command::CreateToken),
             "/files/hold" => Some(Command::HoldFiles),
@@ -73,6 +87,11 @@ impl Command {
             "/backup/end" => {
                 Some(Command::EndBackup { backup: value("backup")?, is_stored: value("stored")?.parse().ok()? })
             }
+            "/backup/follow" => follow(FollowStep::Begin { creates: flag("create")? }),
+            "/backup/changes" => {
+                follow(FollowStep::Read { stored: Timestamp(value("stored")?.parse().ok()?), samples: flag("sample")? })
+            }
+            "/backup/unfollow" => follow(FollowStep::End { drops: flag("drop")? }),
             "/cluster/remove" => Some(Command::RemoveNode { node: value("node")? }),
             "/cluster/replace" => Some(Command::ReplaceNode { node: value("node")? }),
             "/cluster/move" => Some(Command::MovePartition {

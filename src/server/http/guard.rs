@@ -84,7 +84,9 @@ impl Guard {
                 format!("{} {}", route.method, shorten(head.uri.path_and_query().map_or("", |it| it.as_str())));
             coordinator.access().check_administrator(&principal, &action)?;
             // The beginning of a backup or restore stands for its many pages.
-            if route.method != Method::GET && !["/backup/read", "/restore/write"].contains(&route.path) {
+            if route.method != Method::GET
+                && !["/backup/read", "/backup/changes", "/restore/write"].contains(&route.path)
+            {
                 coordinator.access().audit(&principal, AuditKind::Action, &action);
             }
         }

@@ -25,7 +25,7 @@ mod serve;
 mod stream;
 mod table;
 
-pub use command::{Command, RebuildOptions};
+pub use command::{Command, FollowStep, RebuildOptions};
 pub use context::{Answers, LocalFuture};
 pub use serve::{Options, Server};
 

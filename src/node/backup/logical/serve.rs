@@ -1,6 +1,9 @@
 //! The backups that a node serves. Each holds a snapshot on the first core for as long as its command asks for pages.
 
-use super::invalid_response;
+use super::{
+    changes::{Anchor, Feeds, backup_slots},
+    invalid_response,
+};
 use crate::{
     base::{limits::LOG_RECORD_BYTES_MAX, sqlstate::SqlState, system_time, time::Timestamp},
     coordinator::{Export, ExportOptions, Part},
@@ -28,7 +31,7 @@ pub(super) struct PackedRows {
 }
 
 impl PackedRows {
-    fn of(rows: &[u8]) -> PackedRows {
+    pub fn of(rows: &[u8]) -> PackedRows {
         PackedRows { bytes: rows.len(), lz4: STANDARD.encode(lz4_flex::block::compress(rows)) }
     }
 
@@ -58,6 +61,9 @@ pub(super) struct Begun {
     /// Present if the request allowed skipping. An older node ignores that parameter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<Vec<Part>>,
+    /// Present while `distdb backup --follow` has a slot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anchor: Option<Anchor>,
 }
 
 /// The answer to `/backup/read`.
@@ -88,6 +94,7 @@ struct Session {
 #[derive(Clone, Default)]
 pub struct Exports {
     sessions: Rc<RefCell<BTreeMap<String, Session>>>,
+    pub(crate) feeds: Feeds,
     pub registry: Option<Registry>,
 }
 
@@ -95,7 +102,9 @@ impl Exports {
     /// Takes a snapshot, and says what it has.
     pub async fn begin(&self, shard: &Shard, options: ExportOptions) -> Result<Value> {
         let (may_skip, past) = (options.skips_unavailable, options.as_of_micros);
+        let slots = if past.is_none() { backup_slots(shard).await? } else { Vec::new() };
         let (env, (export, contents)) = (shard.env().clone(), Export::begin_with(shard, options).await?);
+        let anchor = Anchor::read(shard, slots, contents.timestamp).await?;
         let warning = match past {
             Some(micros) => history::warning(shard.kv(), micros).await?,
             None => None,
@@ -124,7 +133,7 @@ impl Exports {
         let (timestamp, catalog) = (contents.timestamp, PackedRows::of(&contents.catalog));
         let (skipped, as_of) = (may_skip.then_some(contents.skipped), past.map(system_time::show));
         let (parts, warning) = (contents.parts, warning.map(|warning| warning.message().to_owned()));
-        to_json(&Begun { backup, format: FORMAT, timestamp, taken_at, as_of, warning, catalog, parts, skipped })
+        to_json(&Begun { backup, format: FORMAT, timestamp, taken_at, as_of, warning, catalog, parts, skipped, anchor })
     }
 
     /// The next page, or the last one again.
@@ -172,7 +181,7 @@ impl Exports {
     }
 }
 
-fn to_json(answer: &impl Serialize) -> Result<Value> {
+pub(super) fn to_json(answer: &impl Serialize) -> Result<Value> {
     serde_json::to_value(answer).map_err(|cause| Error::internal("cannot encode a response").with_cause(cause))
 }
 

@@ -29,6 +29,9 @@ const PATHS: &[&str] = &[
     "/backup/begin",
     "/backup/read",
     "/backup/end",
+    "/backup/follow",
+    "/backup/changes",
+    "/backup/unfollow",
 ];
 
 pub(super) fn group() -> Group {

@@ -27,7 +27,7 @@ const RUNS_MAX: usize = 32;
 /// A smaller step back is jitter between the nodes' clocks.
 const STEP_BACK_MICROS: i64 = 1_000_000;
 /// A sample stands for this long beyond its interval, which covers an election.
-const GAP_MICROS_MAX: i64 = 10_000_000;
+pub(super) const GAP_MICROS_MAX: i64 = 10_000_000;
 /// A sample may be this late, and the nodes' clocks this far apart, before readers are warned.
 const DELAY_MILLIS_MAX: u64 = 250;
 const SKEW_MILLIS_MAX: u32 = 100;
@@ -94,8 +94,13 @@ impl Sample {
         micros.saturating_sub(self.wall_micros).unsigned_abs() / 1000
     }
 
+    /// Whether the clock may have reached a time in the milliseconds until the next sample. They are 0 if the leader has changed.
+    pub fn may_have_shown(&self, micros: i64, until_next: u64) -> bool {
+        self.is_near(micros) && (until_next == 0 || self.millis_before(micros) <= until_next + DELAY_MILLIS_MAX)
+    }
+
     /// Why it is a poor match for a later time.
-    fn imprecision(&self, micros: i64) -> Option<Imprecision> {
+    pub fn imprecision(&self, micros: i64) -> Option<Imprecision> {
         let (age, skew) = (self.millis_before(micros), self.skew_millis);
         if age > (u64::from(self.interval_millis) + DELAY_MILLIS_MAX).max(skew.into()) {
             return Some(Imprecision::Gap { millis: u32::try_from(age).unwrap_or(u32::MAX) });
@@ -125,11 +130,11 @@ impl Window {
 
     /// Makes a sample the newest one.
     pub fn append(&mut self, mut sample: Sample) {
-        if sample.wall_micros < self.newest.wall_micros.saturating_sub(STEP_BACK_MICROS) {
+        if let Some(micros) = in_same_run(self.newest.wall_micros, sample.wall_micros) {
+            sample.wall_micros = micros;
+        } else {
             self.runs.push(sample.number);
             self.runs.drain(..self.runs.len().saturating_sub(RUNS_MAX));
-        } else {
-            sample.wall_micros = sample.wall_micros.max(self.newest.wall_micros);
         }
         self.newest = sample;
     }
@@ -170,9 +175,13 @@ impl Window {
             true => u64::from(sample.interval_millis),
             false => Sample::read(reader, sample.number + 1).await?.uptime_millis.saturating_sub(sample.uptime_millis),
         };
-        // The uptime stands still while the leader changes.
-        Ok(sample.is_near(micros) && (until_next == 0 || sample.millis_before(micros) <= until_next + DELAY_MILLIS_MAX))
+        Ok(sample.may_have_shown(micros, until_next))
     }
+}
+
+/// The time to record for a sample that follows one of the time `last`. `None` if the clock was set back.
+pub(super) fn in_same_run(last: i64, micros: i64) -> Option<i64> {
+    (micros >= last.saturating_sub(STEP_BACK_MICROS)).then_some(micros.max(last))
 }
 
 /// The last sample before the number `end` that passes a test, or else `found`. The search gallops, since expiry seldom moves far.
@@ -193,7 +202,7 @@ async fn last_where(
     Ok(found)
 }
 
-fn undecodable(cause: rmp_serde::decode::Error) -> Error {
+pub(super) fn undecodable(cause: rmp_serde::decode::Error) -> Error {
     Error::corrupt("the time map cannot be decoded").with_cause(cause)
 }
 
