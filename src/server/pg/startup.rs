@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
-    coordinator::no_physical_replication,
+    coordinator::{ReplicationCommands, no_physical_replication},
     error::{Error, Result},
 };
 
@@ -106,6 +106,9 @@ fn opening(body: &[u8], minor: u16, remote: &str) -> Result<Opening> {
     let database = given.database.filter(|database| !database.is_empty()).unwrap_or_else(|| user.clone());
     let mut parameters = given.options;
     parameters.extend(given.settings);
+    if given.is_replication {
+        ReplicationCommands::check_encoding(&parameters)?;
+    }
     Ok(Opening {
         negotiate: (minor > MINOR_VERSION || !given.protocol_options.is_empty())
             .then_some((3 << 16) | i32::from(minor.min(MINOR_VERSION))),

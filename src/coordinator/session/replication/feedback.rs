@@ -1,13 +1,16 @@
 //! Decides what a client's status updates confirm, and when it gets a keepalive. Times are those of the core's clock.
 
-use super::messages::{OVERSHOOT_MAX, Status};
+use super::{
+    messages::{OVERSHOOT_MAX, Status},
+    surplus::Surplus,
+};
 use crate::base::time::Timestamp;
 use std::time::Duration;
 
 /// The longest time without a keepalive, as in a long round.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Some clients confirm only commits. After this long without one, their slot follows the stream, or it would expire.
-const IDLE_AFTER: Duration = Duration::from_secs(10);
+const IDLE_AFTER: Duration = Duration::from_secs(60);
 
 /// How far the sender and its client are.
 #[derive(Default)]
@@ -19,8 +22,9 @@ pub struct Feedback {
     last_commit: Timestamp,
     last_commit_at: Duration,
     in_transaction: bool,
-    /// What this client was seen to add to the positions that it confirms. Commits of different nodes can be that close.
-    overshoot: u64,
+    /// Then its slot never passes what it has confirmed, which it may check when it starts again.
+    confirms_keepalives: bool,
+    surplus: Surplus,
     /// `wal_sender_timeout`.
     timeout: Option<Duration>,
     heard_at: Duration,
@@ -55,13 +59,15 @@ impl Feedback {
     }
 
     pub fn commit(&mut self, position: Timestamp, now: Duration) {
+        self.surplus.note_commit(self.sent, position);
         (self.sent, self.last_commit, self.last_commit_at, self.in_transaction) = (position, position, now, false);
     }
 
     /// A round has ended. A subscriber that synchronises a table waits for the keepalive that says so.
     pub fn close(&mut self, position: Timestamp, now: Duration) {
         (self.sent, self.keepalive_at) = (self.sent.max(position), now);
-        if self.confirmed >= self.last_commit && now >= self.last_commit_at + IDLE_AFTER {
+        self.surplus.note_keepalive(self.sent);
+        if !self.confirms_keepalives && self.confirmed >= self.last_commit && now >= self.last_commit_at + IDLE_AFTER {
             self.confirmed = self.sent;
         }
     }
@@ -71,12 +77,9 @@ impl Feedback {
         if status.wants_reply {
             self.keepalive_at = now;
         }
-        let beyond = status.flushed.0.saturating_sub(self.sent.0);
-        if !self.in_transaction && beyond < OVERSHOOT_MAX {
-            self.overshoot = self.overshoot.max(beyond);
-        }
-        let flushed = Timestamp(status.flushed.0.saturating_sub(self.overshoot));
-        self.confirmed = self.confirmed.max(flushed.min(self.sent));
+        let flushed = self.surplus.subtract_from(status.flushed).min(self.sent);
+        self.confirms_keepalives |= !self.in_transaction && flushed.0 >= self.last_commit.0 + OVERSHOOT_MAX;
+        self.confirmed = self.confirmed.max(flushed);
     }
 
     /// If a keepalive is due: its position, and whether it asks for a reply.

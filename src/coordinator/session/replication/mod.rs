@@ -1,7 +1,7 @@
 //! The commands that a replication connection (`replication=database`) takes beside SQL.
 //!
 //! `command` parses them. START_REPLICATION gives a `sender`, which reads the change stream, encodes it with `pgoutput` into
-//! `messages`, and moves the slot by the client's `feedback`.
+//! `messages`, and moves the slot by the client's `feedback`, less its `surplus`.
 //!
 //! The stream bypasses grants and policies. So the login role needs REPLICATION when it connects, for each command, and for each
 //! batch of messages.
@@ -11,6 +11,7 @@ mod feedback;
 mod messages;
 mod pgoutput;
 mod sender;
+mod surplus;
 
 use super::{Session, protocol::Started, run::Run, tag::Tag};
 use crate::{
@@ -44,6 +45,7 @@ use crate::{
             normalize::{Constants, SHOWN_BYTES_MAX, fingerprint},
         },
         plan::Field,
+        settings::checked,
         syntax::utility::Isolation,
     },
 };
@@ -75,6 +77,17 @@ pub enum ReplicationReply {
 pub struct ReplicationCommands<'a>(&'a mut Session);
 
 impl<'a> ReplicationCommands<'a> {
+    /// Refuses another encoding than UTF8, of which other sessions only warn. A subscriber would store the bytes as its own.
+    pub fn check_encoding(parameters: &[(String, String)]) -> Result<()> {
+        const NAME: &str = "client_encoding";
+        let asked = parameters.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(NAME));
+        match asked.filter(|(_, value)| checked(NAME, value, &|_| None).is_err()) {
+            None => Ok(()),
+            Some((_, value)) => Err(Error::unsupported(format!("replication in the encoding \"{value}\""))
+                .with_hint("Use UTF8. A subscriber asks for the encoding of its database.")),
+        }
+    }
+
     /// Lets a new session take them, or fails with 42501.
     pub fn enable(session: &mut Session) -> Result<()> {
         let connection = &session.connection;
