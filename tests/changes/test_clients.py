@@ -125,6 +125,9 @@ def check_subscription(nodes: list[Node], postgres: Postgres, options: str) -> N
     wait_until_equal()
     for statement in *CHANGES, "INSERT INTO coded VALUES (1, 'a'), (2, 'b')", "UPDATE coded SET code = code || 'x'":
         source.sql(statement)
+    # The table has no identity when these changes commit.
+    source.sql("INSERT INTO whole VALUES (4, 'a'), (5, 'b')")
+    source.sql("UPDATE whole SET b = 'c'; DELETE FROM whole WHERE a = 4; ALTER TABLE whole REPLICA IDENTITY DEFAULT")
     wait_until_equal()
     assert postgres.sql("SELECT * FROM part ORDER BY id") == [(1, None, "shown"), (2, None, "copied")]
     # A subscriber retries, which would hide errors. In a cluster, an election can cause one.

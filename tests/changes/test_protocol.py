@@ -45,8 +45,8 @@ def present(node: Node) -> int:
     return lsn(node.value("SELECT distdb_stream_position()::text"))
 
 
-def confirmed(node: Node) -> int:
-    return lsn(node.value("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = 's'"))
+def confirmed(node: Node, slot: str = "s") -> int:
+    return lsn(node.value(f"SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = '{slot}'"))
 
 
 def wait_for_release(node: Node) -> None:
@@ -71,6 +71,8 @@ def streaming(node: Node, *settings: str) -> Reader:
 def check_commands(node: Node) -> None:
     with refused("startup"):
         Reader(node.url(), "true")
+    with refused("startup"):
+        Reader(node.url(), "database&client_encoding=LATIN1")
     with refused("42601"):
         Reader(node.url(), "false").run("IDENTIFY_SYSTEM")
     reader, before = Reader(node.url()), present(node)
@@ -150,6 +152,30 @@ def check_positions(node: Node, other: Node) -> None:
     reader.stop()
 
 
+def check_surplus(node: Node, other: Node) -> None:
+    """A client that adds 1 to the position before a commit does not confirm that commit."""
+    for key in 10, 11:
+        node.sql(f"INSERT INTO t VALUES ({key})")
+    reader, end = streaming(other), present(node)
+    *_, commit, _, row, last = (message.lsn for message in reader.until(end))
+    reader.confirm(commit + 1)
+    reader.stop()
+    assert commit - 64 < confirmed(node) <= commit
+    # Debezium resumes from a row's LSN, but not from one below restart_lsn.
+    assert lsn(node.value("SELECT restart_lsn::text FROM pg_replication_slots")) <= row
+
+    reader.start("s", after=last - 1)
+    assert kinds(reader.until(end)) == "BRIC"
+    reader.confirm(last)
+    reader.stop()
+    assert confirmed(node) == last - 1
+
+    # A row of a confirmed transaction may have had this LSN, and Debezium would skip a new row that has it too.
+    reader.start("s", after=row)
+    assert [message.lsn for message in reader.until(end) if message.kind == "I"] == [row - 1]
+    reader.stop()
+
+
 def check_ends(node: Node, other: Node) -> None:
     reader = streaming(node)
     shown = other.sql(f"SELECT backend_type, state, query FROM pg_stat_activity WHERE pid = {reader.pid}")
@@ -183,14 +209,14 @@ def check_ends(node: Node, other: Node) -> None:
 def one_node(servers: Servers) -> None:
     node = with_slot(servers.node(cores=2))
     check_commands(node)
-    for check in check_positions, check_snapshots, check_ends:
+    for check in check_positions, check_surplus, check_snapshots, check_ends:
         check(node, node)
 
 
 def a_cluster(servers: Servers) -> None:
     nodes = servers.cluster()
     with_slot(nodes[0])
-    for check in check_positions, check_snapshots, check_ends:
+    for check in check_positions, check_surplus, check_snapshots, check_ends:
         check(nodes[1], nodes[2])
 
 
@@ -238,9 +264,19 @@ def privileges(servers: Servers) -> None:
 
 
 def an_idle_client(servers: Servers) -> None:
-    """It only answers requests, and confirms only commits. Its connection lasts, and its slot advances."""
+    """It only answers requests, and confirms only commits. Its connection lasts, and its slot advances.
+
+    The slot of a client that has confirmed a keepalive stays there.
+    """
     node = with_slot(servers.node())
     node.sql("INSERT INTO t VALUES (1)")
+    exact = Reader(node.url())
+    exact.run("SET wal_sender_timeout = 0")
+    exact.run(CREATE)
+    exact.start("x")
+    after = present(node) + 64
+    kept = next(message.lsn for message in exact.messages() if message.lsn >= after)
+    exact.confirm(kept)
     reader = streaming(node, "wal_sender_timeout = '8s'")
     commit = reader.until(present(node))[-1].lsn
     node.sql("INSERT INTO other VALUES (1)")
@@ -250,6 +286,8 @@ def an_idle_client(servers: Servers) -> None:
             reader.confirm(commit)
         if confirmed(node) >= end:
             break
+    exact.stop()
+    assert confirmed(node, "x") == kept
 
 
 if __name__ == "__main__":

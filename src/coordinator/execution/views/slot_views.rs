@@ -21,6 +21,10 @@ use crate::{
 };
 use serde_json::json;
 
+/// The `restart_lsn` of a valid slot: the year 2000. Debezium refuses to resume from an LSN below it, and the LSN that it has stored can
+/// be below the confirmed position, since that of a row is below its commit's, and an idle slot advances by itself.
+const RESTART_MILLIS: u64 = 946_684_800_000;
+
 /// A position as a `pg_lsn`.
 pub fn lsn(position: Timestamp) -> Value {
     Value::bytea(position.0.to_be_bytes())
@@ -51,7 +55,7 @@ fn slot_row(core: &Core, slot: &SlotStatus) -> Row {
         temporary: slot.is_temporary,
         active: slot.holder.is_some(),
         active_pid: pid(slot),
-        restart_lsn: is_valid.then(|| lsn(slot.confirmed)),
+        restart_lsn: is_valid.then(|| lsn(Timestamp::from_millis(RESTART_MILLIS))),
         confirmed_flush_lsn: lsn(slot.confirmed),
         wal_status: if is_valid { "reserved" } else { "lost" },
         safe_wal_size: is_valid.then(|| bytes_max.saturating_sub(slot.retained_bytes)),
@@ -59,7 +63,7 @@ fn slot_row(core: &Core, slot: &SlotStatus) -> Row {
         inactive_since: slot.holder.is_none().then(|| timestamp(slot.used_micros)),
         conflicting: false,
         invalidation_reason: slot.invalidation.map(|it| if it == Invalidation::TooOld { "idle_timeout" } else { "wal_removed" }),
-        failover: false,
+        failover: true,
         synced: false,
     }
 }

@@ -3,7 +3,7 @@
 //! A transaction has one position, its commit timestamp, but clients expect more of an LSN:
 //!
 //! - Some confirm a message's LSN plus 1, or plus its length. So all messages but Commit stay well below the position.
-//! - Debezium resumes behind the last row that it has stored. So each row has its own LSN, which is the same whenever it is sent.
+//! - Debezium resumes behind the last row that it has stored. So the rows of a transaction are numbered, alike whenever it is sent.
 //! - `pg_recvlogical --endpos` stops at the first message beyond its end. So Begin is close to the position.
 
 use crate::{

@@ -41,12 +41,14 @@ pub struct Encoder {
     commit_time: i64,
     /// The changes of the transaction so far.
     changes: u64,
+    /// An LSN that no change gets.
+    avoided: Option<u64>,
 }
 
 impl Encoder {
-    pub fn new(facts: Arc<SessionFacts>, options: StreamOptions) -> Encoder {
+    pub fn new(facts: Arc<SessionFacts>, options: StreamOptions, avoided: Option<u64>) -> Encoder {
         let (context, relations) = (Context::of(facts), HashMap::default());
-        Encoder { options, context, relations, commit: Timestamp::MIN, commit_time: 0, changes: 0 }
+        Encoder { options, context, relations, commit: Timestamp::MIN, commit_time: 0, changes: 0, avoided }
     }
 
     pub fn begin(&mut self, out: &mut Messages, commit: Timestamp, catalog: Arc<Catalog>) -> Result<()> {
@@ -77,7 +79,7 @@ impl Encoder {
 
     pub fn truncate(&mut self, out: &mut Messages, tables: &[Arc<Table>]) -> Result<()> {
         for table in tables {
-            self.relation(out, table)?;
+            self.relation(out, table, false)?;
         }
         out.data(self.next_lsn(), |bytes| {
             bytes.push(b'T');
@@ -96,7 +98,7 @@ impl Encoder {
         old: Option<&[Value]>,
         new: Option<&[Value]>,
     ) -> Result<()> {
-        let relation = self.relation(out, table)?;
+        let relation = self.relation(out, table, old.is_some())?;
         let (kind, old) = match (old, new) {
             (None, _) => (b'I', None),
             (Some(_), None) => (b'D', old),
@@ -116,7 +118,8 @@ impl Encoder {
 
     fn next_lsn(&mut self) -> u64 {
         self.changes += 1;
-        change_lsn(self.commit, self.changes)
+        let lsn = change_lsn(self.commit, self.changes);
+        lsn - u64::from(self.avoided == Some(lsn))
     }
 
     fn use_catalog(&mut self, catalog: Arc<Catalog>) {
@@ -131,15 +134,23 @@ impl Encoder {
     }
 
     /// Describes the table to the client, unless it has that description.
-    fn relation(&mut self, out: &mut Messages, table: &Table) -> Result<Rc<Relation>> {
+    ///
+    /// A row can change before its table is published, or loses its replica identity, and commit afterwards. The client can find
+    /// such a row only by all its columns, so it is told that the identity is FULL.
+    fn relation(&mut self, out: &mut Messages, table: &Table, has_old_row: bool) -> Result<Rc<Relation>> {
         let known = self.relations.get(&table.id);
-        if let Some((relation, true)) = known {
+        if let Some((relation, true)) = known
+            && (relation.identifies_rows || !has_old_row)
+        {
             return Ok(relation.clone());
         }
         let SessionFacts { catalog, database_id, .. } = &*self.context.session;
         let published = published(catalog, *database_id, &self.options.publications, table)?
             .ok_or_else(|| Error::internal(format!("a change of \"{}\", which is not published", table.name)))?;
-        let relation = Rc::new(Relation::new(catalog, table, &published.columns));
+        let mut relation = Rc::new(Relation::new(catalog, table, &published.columns, table.replica_identity));
+        if has_old_row && !relation.identifies_rows {
+            relation = Rc::new(Relation::new(catalog, table, &published.columns, ReplicaIdentity::Full));
+        }
         if known.is_none_or(|(old, _)| (old.version, &old.messages) != (relation.version, &relation.messages)) {
             for message in &relation.messages {
                 out.data(0, |bytes| bytes.extend_from_slice(message))?;
@@ -183,6 +194,8 @@ struct Relation {
     columns: Vec<SentColumn>,
     /// It has REPLICA IDENTITY FULL.
     is_full: bool,
+    /// It has an identity, all of whose columns are sent.
+    identifies_rows: bool,
     /// Its Type messages, and then its Relation message.
     messages: Vec<Vec<u8>>,
 }
@@ -194,12 +207,14 @@ struct SentColumn {
 }
 
 impl Relation {
-    fn new(catalog: &Catalog, table: &Table, positions: &[usize]) -> Relation {
-        let identity = identity_columns(table);
+    fn new(catalog: &Catalog, table: &Table, positions: &[usize], kind: ReplicaIdentity) -> Relation {
+        let is_full = kind == ReplicaIdentity::Full;
+        let identity = if is_full { positions.to_vec() } else { identity_columns(table) };
+        let identifies_rows = is_full || !identity.is_empty() && identity.iter().all(|it| positions.contains(it));
         let sent = Vec::from_iter(positions.iter().filter_map(|&at| Some((at, table.columns.get(at)?))));
         let (mut columns, mut messages) = (Vec::new(), Vec::new());
         let mut message = naming(b'R', table.id.0, schema_name(catalog, table.schema), &table.name);
-        message.push(table.replica_identity.letter() as u8);
+        message.push(kind.letter() as u8);
         message.extend((sent.len() as u16).to_be_bytes());
         for (position, &Column { ref name, data_type, domain, .. }) in sent {
             let (declared, is_key) = (DeclaredType { data_type, domain }, identity.binary_search(&position).is_ok());
@@ -214,8 +229,7 @@ impl Relation {
             }
         }
         messages.push(message);
-        let is_full = matches!(table.replica_identity, ReplicaIdentity::Full);
-        Relation { version: table.version, columns, is_full, messages }
+        Relation { version: table.version, columns, is_full, identifies_rows, messages }
     }
 
     /// Whether an update must say which row it changes, because the new row does not.

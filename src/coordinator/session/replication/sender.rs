@@ -65,9 +65,12 @@ impl ReplicationSender {
         let stream = ChangeStream::open(&shard, scope, start).await;
         slot.check()?;
         let timeout = duration_millis(&connection.settings.show("wal_sender_timeout")?).filter(|millis| *millis > 0);
+        // Debezium starts at the LSN of its last row, and skips all up to a row with that LSN. If that row's transaction is
+        // confirmed, the match would be a new row of a transaction that is close behind.
+        let avoided = (after <= slot.confirmed()).then_some(after.0);
         let rounds = Rounds {
             stream: stream?,
-            encoder: Encoder::new(connection.facts(), options),
+            encoder: Encoder::new(connection.facts(), options, avoided),
             messages: Messages::default(),
             feedback: Feedback::new(start, slot.confirmed(), timeout.map(Duration::from_millis), shard.env().now()),
             pause: PAUSE_MIN,
