@@ -5,6 +5,7 @@ import sys
 from contextlib import closing
 from http.client import HTTPConnection
 
+from reader import Reader, refused
 from servers import HOST, PATIENCE_SECONDS, Node, Server, Servers, main, postgres_program, wait_for
 
 TABLES = """CREATE SCHEMA s; CREATE TABLE s.log (line text);
@@ -27,11 +28,28 @@ def copy_by_dump(servers: Servers, node: Node, database: str) -> None:
 
 
 def metric(node: Node, name: str) -> float | None:
-    with closing(HTTPConnection(HOST, node.http_port, timeout=PATIENCE_SECONDS)) as http:
-        http.request("GET", "/metrics")
-        text = http.getresponse().read().decode()
+    text = call(node, "GET", "/metrics")
     found = re.search(rf'^distdb_row_expiry_{name}{{.*table="distdb.public.t".*}} (.*)$', text, re.MULTILINE)
     return float(found[1]) if found else None
+
+
+def call(node: Node, method: str, path: str, body: str | None = None) -> str:
+    with closing(HTTPConnection(HOST, node.http_port, timeout=PATIENCE_SECONDS)) as http:
+        http.request(method, path, body, {"Content-Type": "application/json"})
+        return http.getresponse().read().decode()
+
+
+def check_calls(node: Node) -> None:
+    """Calls on rows need a replica identity as statements do, and a namespace cannot lose its own."""
+    node.sql("CREATE TABLE keyed (id int PRIMARY KEY, v int)")
+    path = "/data/records/1?table=keyed"
+    call(node, "PUT", path, '{"value": {"v": 1}}')
+    node.sql("ALTER TABLE keyed REPLICA IDENTITY NOTHING")
+    assert "55000" in call(node, "PUT", path, '{"value": {"v": 2}}') and "55000" in call(node, "DELETE", path)
+    assert node.sql("TABLE keyed") == [(1, 1)]
+    call(node, "POST", "/namespaces", '{"name": "cars"}')
+    with refused("55000"):
+        Reader(node.url()).run("ALTER TABLE kv.cars REPLICA IDENTITY NOTHING")
 
 
 def tools(servers: Servers) -> None:
@@ -57,6 +75,10 @@ def tools(servers: Servers) -> None:
     assert later.count('publication "logs" leaves out s.m (a multi-leader table)') == 1, later
     whole = psql(servers, node, "-c", "CREATE PUBLICATION whole FOR ALL TABLES")
     assert "leaves out s.m" in whole and "leaves out kv.records" in whole, whole
+    node.sql("ALTER TABLE t ADD twice int GENERATED ALWAYS AS (id * 2) STORED")
+    for change in '"Some" SET TABLE t (id, twice)', "logs SET (publish_generated_columns = stored)":
+        assert "leaves out generated columns" in psql(servers, node, "-c", f"ALTER PUBLICATION {change}")
+    check_calls(node)
 
 
 def expiry(servers: Servers) -> None:
