@@ -43,6 +43,8 @@ CREATE TABLE heap (
 );
 CREATE INDEX ON heap (n);
 ALTER TABLE heap REPLICA IDENTITY FULL;
+CREATE DOMAIN weight AS int;
+CREATE TABLE crates (size numeric PRIMARY KEY, load weight);
 CREATE TABLE bare ();
 ALTER TABLE bare REPLICA IDENTITY FULL;
 
@@ -82,6 +84,8 @@ INSERT INTO "odd ""schema"."täble; $1" VALUES (E'a\tb\n\\.\n', 1), ('', NULL);
 INSERT INTO heap SELECT n, '{"a":  1}', (NULL, NULL)::pair, 0.1::float8 + 0.2, '2020-03-04', '2020-03-04 05:06:07.8+09',
     '-1 day -2 hours', '\x00ff', '{NULL,"a,b"}', 'x', 'it''s \ fine', B'101'
 FROM unnest('{1.0,1.00,2,2,2,NULL,NULL}'::numeric[]) n;
+INSERT INTO crates VALUES (1.0, 1), (2, -1);
+ALTER DOMAIN weight ADD CONSTRAINT positive CHECK (VALUE > 0) NOT VALID;
 INSERT INTO bare SELECT FROM generate_series(1, 2);
 CREATE OR REPLACE FUNCTION rest_of(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT top() - n';
 
@@ -101,6 +105,7 @@ COMMENT ON COLUMN customers.name IS 'said: it''s a \ column';
 COMMENT ON FUNCTION fits IS 'said: function';
 COMMENT ON DOMAIN price IS 'said: domain';
 COMMENT ON CONSTRAINT later ON ranks IS 'said: constraint';
+COMMENT ON CONSTRAINT positive ON DOMAIN weight IS 'said: constraint of a domain';
 COMMENT ON TRIGGER ordinary ON orders IS 'said: trigger';
 COMMENT ON POLICY few ON customers IS 'said: policy';
 COMMENT ON INDEX heap_n_idx IS 'said: index';

@@ -24,6 +24,8 @@ CHANGES = [
     "UPDATE heap SET f = 'NaN', p = NULL WHERE ctid = (SELECT ctid FROM heap WHERE n = 2 LIMIT 1)",
     "UPDATE heap SET code = NULL WHERE n IS NULL",
     "DELETE FROM heap WHERE ctid = (SELECT ctid FROM heap WHERE n IS NULL LIMIT 1)",
+    # One key stays equal, and one row has a value that its domain would now refuse.
+    "UPDATE crates SET size = 1.00 WHERE size = 1; UPDATE crates SET size = 3 WHERE size = 2",
     "DELETE FROM bare; INSERT INTO bare DEFAULT VALUES",
     "TRUNCATE audit; INSERT INTO audit (what) SELECT n FROM generate_series(1, 2500) n",
     "UPDATE ranks SET place = 3; REFRESH MATERIALIZED VIEW sums; REFRESH MATERIALIZED VIEW grand",
@@ -35,6 +37,7 @@ DEFINITIONS = [
     f"SELECT pg_get_indexdef(indexrelid) FROM pg_index WHERE indrelid IN {OWN}",
     f"SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid IN {OWN} AND contype IN ('p', 'u', 'f')",
     f"SELECT conname, convalidated FROM pg_constraint WHERE conrelid IN {OWN} AND conname !~ 'not_null'",
+    "SELECT convalidated FROM pg_constraint WHERE conname = 'positive'",
     """SELECT table_name, column_name, udt_name, domain_name, collation_name, is_nullable, column_default, is_generated,
        identity_generation FROM information_schema.columns WHERE table_name IN ('customers', 'orders', 'heap')""",
     "SELECT tgenabled, pg_get_triggerdef(oid) FROM pg_trigger WHERE NOT tgisinternal",
@@ -55,7 +58,7 @@ def change_and_finish(shop: Replication, follower: Process) -> str:
     output = shop.run("--finish")
     assert follower.wait() == 0, follower.output()
     shop.assert_no_trace()
-    for table in ["customers", "orders", "ranks", "audit", ODD, "heap", "bare", "early", "grand", "largest()"]:
+    for table in ["customers", "orders", "ranks", "audit", ODD, "heap", "crates", "bare", "early", "grand", "largest()"]:
         shop.assert_same(f"SELECT t::text, count(*) FROM {table} t GROUP BY 1")
     for query in DEFINITIONS:
         shop.assert_same(query)
@@ -158,6 +161,11 @@ def an_owner_with_a_password(servers: Servers) -> None:
     it.on_source("ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
     assert_says(servers.distdb(*command, fails=True), "row-level security")
     postgres.sql("ALTER ROLE app BYPASSRLS")
+    it.on_source("CREATE TABLE theirs (id int PRIMARY KEY); GRANT SELECT ON theirs TO app")
+    assert_says(servers.distdb(*command, "--check", fails=True), "does not own public.theirs")
+    it.on_source("DROP TABLE theirs; REVOKE CREATE ON DATABASE shop FROM app")
+    assert_says(servers.distdb(*command, "--check", fails=True), "lacks CREATE")
+    it.on_source("GRANT CREATE ON DATABASE shop TO app")
     servers.spawn("replicate", [servers.binary, *command]).wait_for_output("caught up")
     assert not it.on_target("SELECT 1 FROM pg_roles WHERE rolname = 'app'")
     assert "sesame" not in repr(it.on_target("SELECT * FROM distdb_replicate.state, distdb_replicate.lists"))
@@ -226,7 +234,7 @@ def finishing_finds_writers_and_differences(servers: Servers) -> None:
 
 
 def a_large_transaction(servers: Servers) -> None:
-    """Its rows are never in memory together."""
+    """Its rows are never in memory together, and no connection falls silent while the target is slow."""
     megabytes = 400 if "DISTDB_SOAK" in os.environ else 40
     it = Replication(servers, servers.postgres(), servers.node(), "shop")
     follower = it.create("CREATE TABLE t (id int PRIMARY KEY, body text)").follow()
@@ -240,6 +248,22 @@ def a_large_transaction(servers: Servers) -> None:
     it.wait_for_changes(follower)
     it.assert_same("SELECT count(*) FROM t")
     assert peak_megabytes() - before < 30, (before, peak_megabytes())
+
+    # The first statement waits, and the second does not fit the socket's buffers.
+    with it.target.connect("shop") as blocker, blocker.transaction():
+        blocker.execute("LOCK TABLE t")
+        it.on_source("DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (0, repeat('x', 16 << 20))")
+        follower.wait_for("the lock", lambda: it.on_target("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        reported = f"SELECT 1 FROM pg_stat_replication WHERE reply_time > '{it.source.value('SELECT now()')}'"
+        follower.wait_for("a report to the source", lambda: it.on_source(reported))
+    it.wait_for_changes(follower)
+
+    # The answer about the missing row arrives although a later statement waits.
+    it.on_target("DELETE FROM t WHERE id = 2")
+    with it.target.connect("shop") as blocker, blocker.transaction():
+        blocker.execute("SELECT FROM t WHERE id = 100 FOR UPDATE")
+        it.on_source("UPDATE t SET body = '' WHERE id BETWEEN 2 AND 100")
+        follower.wait_for_output("differs from the source")
 
 
 def the_manual(servers: Servers) -> None:

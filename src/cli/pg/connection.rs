@@ -385,8 +385,13 @@ impl Connection {
         let mut message = BytesMut::new();
         write(&mut message)
             .map_err(|cause| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot send this: {cause}")))?;
-        let mut rest = &message[..];
+        self.send_encoded(&message, || Ok(()))
+    }
+
+    /// Sends messages, and calls `meanwhile` at least once in each [`POLL_INTERVAL`] until the node has taken them.
+    pub fn send_encoded(&mut self, mut rest: &[u8], mut meanwhile: impl FnMut() -> Result<()>) -> Result<()> {
         loop {
+            meanwhile()?;
             let written =
                 if rest.is_empty() { self.stream.flush().map(|()| None) } else { self.stream.write(rest).map(Some) };
             match written {

@@ -10,7 +10,7 @@ use super::{
     pipeline::{Expected, Pipeline},
     refusal,
     schema::{self, Copied, Table},
-    servers::{Servers, Source},
+    servers::{SILENCE_MAX, Servers, Source},
     slot::{self, Stream},
     state::{self, Phase, State},
     tell,
@@ -29,8 +29,6 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const SCHEMA_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a check of the schema is at least this many times as long as the check.
 const SCHEMA_PAUSE_FACTOR: u32 = 20;
-/// A server that gives no answer for this long is taken for gone.
-const SILENCE_MAX: Duration = Duration::from_secs(600);
 
 /// Follows until the position `until` is stored, or another command ends the replication.
 pub fn follow(servers: &Servers, until: Option<Lsn>) -> Result<()> {

@@ -1,6 +1,10 @@
 //! Decodes a logical replication stream: version 1 of `pgoutput`, with values as text.
 
-use crate::{Error, Result, base::sqlstate::SqlState};
+use crate::{
+    Error, Result,
+    base::{datetime::UNIX_EPOCH_MICROS, sqlstate::SqlState},
+    env::wall_micros,
+};
 use bytes::Bytes;
 use std::{fmt, str::FromStr};
 
@@ -50,7 +54,7 @@ pub struct Attribute {
 
 pub enum Change {
     Insert(Vec<Value>),
-    /// Without `old`, the key is the same.
+    /// Without `old`, the key is equal to what it was.
     Update {
         old: Option<Vec<Value>>,
         new: Vec<Value>,
@@ -99,9 +103,10 @@ impl Message {
     }
 }
 
-/// Reports a position as written, flushed and applied, without a time, and asks for a keepalive.
+/// Reports a position as written, flushed and applied, and asks for a keepalive. The time becomes the source's `reply_time`.
 pub fn status_update(position: Lsn) -> Vec<u8> {
-    [&b"r"[..], &position.0.to_be_bytes().repeat(3), &[0; 8], &[1]].concat()
+    let now = wall_micros() - UNIX_EPOCH_MICROS;
+    [&b"r"[..], &position.0.to_be_bytes().repeat(3), &now.to_be_bytes(), &[1]].concat()
 }
 
 pub fn malformed() -> Error {

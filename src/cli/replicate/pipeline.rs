@@ -14,6 +14,8 @@ use std::{collections::BTreeMap, rc::Rc};
 const QUEUED_MAX: usize = 1000;
 const QUEUED_BYTES_MAX: usize = 256 << 10;
 const PREPARED_MAX: usize = 1000;
+/// The target holds its answers back until it is asked. A whole queue of table scans would then look like a server that is gone.
+const ANSWERS_PER_FLUSH: usize = 16;
 
 /// What a statement must do.
 pub enum Expected {
@@ -60,7 +62,11 @@ impl Pipeline {
             Ok(if value.is_some() { IsNull::No } else { IsNull::Yes })
         };
         frontend::bind("", self.prepared.get(sql)?, [], parameters.iter().copied(), write, [], out).ok()?;
-        frontend::execute("", 0, out).ok()
+        frontend::execute("", 0, out).ok()?;
+        if self.queued.len().is_multiple_of(ANSWERS_PER_FLUSH) {
+            frontend::flush(out);
+        }
+        Some(())
     }
 
     pub fn is_full(&self) -> bool {
@@ -72,11 +78,8 @@ impl Pipeline {
         if self.queued.is_empty() {
             return Ok(&mut self.connection);
         }
-        self.connection.send(|out| {
-            *out = self.messages.split();
-            frontend::sync(out);
-            Ok(())
-        })?;
+        frontend::sync(&mut self.messages);
+        self.connection.send_encoded(&self.messages.split(), || stream.keep_alive())?;
         let mut queued = std::mem::take(&mut self.queued).into_iter();
         loop {
             stream.keep_alive()?;

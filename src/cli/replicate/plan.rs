@@ -12,7 +12,7 @@ use super::{
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
-    cli::{pg::Connection, progress},
+    cli::{pg::Connection, progress, table::printable},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,6 +55,7 @@ impl Plan {
         }
         require_access(source, &tables)?;
         servers.replication()?;
+        require_ownership(source, &tables)?;
         Ok(Plan { items, tables, losses, fingerprint: schema.fingerprint, has_owners: options.has_owners })
     }
 }
@@ -98,6 +99,24 @@ fn require_access(source: &mut Source, tables: &[Table]) -> Result<()> {
     read.and_then(|()| finish::sequence_values(source).map(drop)).map_err(|error| {
         during("cannot read the source")(error).with_hint("Connect as a role that sees all rows and sequences.")
     })
+}
+
+/// What CREATE PUBLICATION needs.
+fn require_ownership(source: &mut Source, tables: &[Table]) -> Result<()> {
+    let query = format!(
+        "SELECT 'it does not own ' || oid::regclass::text FROM pg_class \
+         WHERE oid = ANY ({}) AND NOT pg_has_role(relowner, 'USAGE') \
+         UNION ALL SELECT 'it lacks CREATE on the database' WHERE NOT has_database_privilege(current_database(), 'CREATE') \
+         ORDER BY 1 LIMIT 1",
+        Table::oids(tables)
+    );
+    let why = value(&mut source.connection, &query)?;
+    if why.is_empty() {
+        return Ok(());
+    }
+    let message = printable(&format!("the source's role cannot publish the tables: {why}"));
+    Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+        .with_hint("Connect as a superuser, or as a member of the tables' owners that has CREATE on the database."))
 }
 
 fn note_differences(source: &mut Source, target: &mut Connection) -> Result<()> {

@@ -9,7 +9,7 @@ use crate::{
         pg::{Connection, Target, literal},
     },
 };
-use std::cell::Cell;
+use std::{cell::Cell, time::Duration};
 
 /// Without `row_security`, a policy that would hide rows raises an error.
 const SETTINGS: &str = "\
@@ -26,6 +26,8 @@ SET default_transaction_isolation = 'read committed';
 SET distdb.read_from = 'leader';
 ";
 const POSTGRES_VERSION_MIN: u32 = 14;
+/// A server that should be sending, and is silent for this long, is taken for gone.
+pub const SILENCE_MAX: Duration = Duration::from_secs(600);
 
 /// The addresses of both sides.
 pub struct Servers {
