@@ -117,7 +117,7 @@ fn backups(place: &Path, whole: bool) -> Result<Vec<PathBuf>> {
     let names = env::folder::names(place);
     let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", place.display()), error))?;
     let mut found: Vec<PathBuf> = Vec::new();
-    for name in names.unwrap_or_default().into_iter().rev().filter(|name| name.starts_with(PREFIX)) {
+    for name in names.unwrap_or_default().into_iter().rev().filter(|name| store::is_backup_folder(name)) {
         if !whole || !name.ends_with(PARTIAL) {
             found.push(place.join(name));
         }

@@ -10,7 +10,11 @@ use super::{
 use crate::{
     env::{self, private},
     error::{Error, Result},
-    node::backup::{PARTIAL, PREFIX, make::name_of, store::Store},
+    node::backup::{
+        PARTIAL,
+        make::name_of,
+        store::{Store, is_backup_folder},
+    },
 };
 
 pub(super) struct Linked {
@@ -24,7 +28,7 @@ pub(super) struct Linked {
 
 /// The complete logical backups, or the interrupted ones, newest first.
 pub(super) fn names(store: &Store, are_complete: bool) -> Result<Vec<String>> {
-    let names = store.list("")?.into_iter().rev().filter(|name| name.starts_with(PREFIX));
+    let names = store.list("")?.into_iter().rev().filter(|name| is_backup_folder(name));
     Ok(names.filter(|name| name.ends_with(PARTIAL) != are_complete && is_logical(&store.path(name))).collect())
 }
 

@@ -23,11 +23,11 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
-    env::{self, threads::in_parallel},
+    env,
     error::{Error, Result},
     node::backup::{
         make::timed_name,
-        store::{IN_FLIGHT, Store, has_shape, is_shared_backup, random_id},
+        store::{Store, has_shape, is_shared_backup, random_id},
     },
 };
 use std::{
@@ -208,8 +208,5 @@ fn remove_unused_chunks(store: &Store, damage: &mut Vec<Error>) -> Result<()> {
         damage.extend(unreadable.into_iter().map(|error| error.with_detail(detail)));
         return Ok(());
     }
-    for batch in Vec::from_iter(unused).chunks(IN_FLIGHT) {
-        in_parallel(batch.to_vec(), |name| store.delete(&name)).into_iter().collect::<Result<()>>()?;
-    }
-    Ok(())
+    store.delete_all(&Vec::from_iter(unused))
 }

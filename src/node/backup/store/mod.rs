@@ -9,10 +9,10 @@ mod key;
 pub use key::Key;
 
 use self::{directory::Directory, key::Refusal};
-use super::PREFIX;
+use super::{PARTIAL, PREFIX};
 use crate::{
     base::sqlstate::SqlState,
-    env::private,
+    env::{private, shutdown, threads::in_parallel},
     error::{Error, Result},
 };
 use ring::rand::{SecureRandom, SystemRandom};
@@ -165,6 +165,17 @@ impl Store {
         self.objects.delete(name)
     }
 
+    /// Deletes many objects, several at once. Fails with 57014 if the command is asked to stop meanwhile.
+    pub fn delete_all(&self, names: &[String]) -> Result<()> {
+        for batch in names.chunks(IN_FLIGHT) {
+            if shutdown::is_requested() {
+                return Err(Error::new(SqlState::QUERY_CANCELED, "the command is stopping"));
+            }
+            in_parallel(batch.to_vec(), |name| self.delete(&name)).into_iter().collect::<Result<()>>()?;
+        }
+        Ok(())
+    }
+
     /// The path or URL of an object, or with `""` of the store.
     pub fn path(&self, name: &str) -> PathBuf {
         if name.is_empty() { self.root.clone() } else { self.root.join(name) }
@@ -179,6 +190,12 @@ impl Store {
 /// Whether a name is like `backup-20261218-045012-01-3f9a1c22d4e5b607`: a time, a number within that second, and a random id.
 pub fn is_shared_backup(name: &str) -> bool {
     name.strip_prefix(PREFIX).is_some_and(|rest| has_shape(rest, &[8, 6, 2, 16]))
+}
+
+/// Whether a name is like `backup-20261218-045012`, perhaps with a number and `.partial`. Commands leave other names alone.
+pub fn is_backup_folder(name: &str) -> bool {
+    let rest = name.strip_suffix(PARTIAL).unwrap_or(name).strip_prefix(PREFIX);
+    rest.is_some_and(|rest| has_shape(rest, &[8, 6]) || has_shape(rest, &[8, 6, 2]))
 }
 
 fn is_of_plain_backup(name: &str) -> bool {

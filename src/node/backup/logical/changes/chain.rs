@@ -150,9 +150,8 @@ pub fn prune(store: &Store) -> Result<()> {
         if start.is_none() && place == 0 {
             continue;
         }
-        for name in chain.files()?.iter().filter(|name| start.is_none_or(|start| name.newest <= start)) {
-            store.delete(&chain.name_of(&name.text()))?;
-        }
+        let unused = chain.files()?.into_iter().filter(|name| start.is_none_or(|start| name.newest <= start));
+        store.delete_all(&Vec::from_iter(unused.map(|name| chain.name_of(&name.text()))))?;
         if start.is_none() {
             store.delete(&chain.name_of(HEAD))?;
         }
