@@ -11,8 +11,7 @@ use super::{
 };
 use crate::{
     Error, Result,
-    base::{sqlstate::SqlState, system_time, text::Style, value::Value},
-    catalog::past::time_of,
+    base::{sqlstate::SqlState, system_time},
     node::backup::{
         self, Made,
         logical::{self, Saved, Source},
@@ -85,8 +84,7 @@ pub struct Backup {
 impl Backup {
     /// Copies, and says what came of it.
     pub fn run(self) -> Result<()> {
-        let read_time = |time: String| time_of(&Value::text(time), &Style::default(), crate::env::wall_micros());
-        let as_of_micros = self.as_of.map(read_time).transpose()?;
+        let as_of_micros = self.as_of.as_deref().map(logical::past_micros).transpose()?;
         let address = self.door.address()?;
         let location = self.store.open(&self.place)?;
         let (place, store) = (location.path(), location.store);

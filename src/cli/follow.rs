@@ -3,12 +3,13 @@
 use super::{backup::save_logical, complain, progress::with_bar, say, show, store::Location, table::printable};
 use crate::{
     Error, Result,
-    base::{system_time, text::Style},
+    base::system_time,
     env::shutdown,
     node::backup::{
         logical::{
             ExportOptions, Post,
-            changes::{self, FollowOptions, Moment, Notice, Replay},
+            changes::{self, FollowOptions, Moment, Notice, Replay, SharedPost},
+            past_micros,
         },
         store::Store,
     },
@@ -34,7 +35,7 @@ pub struct FollowFlags {
 
 impl FollowFlags {
     /// Runs until SIGINT or SIGTERM.
-    pub fn run(&self, store: &Store, keep: Option<usize>, post: Post<'_>) -> Result<()> {
+    pub fn run(&self, store: &Store, keep: Option<usize>, post: SharedPost<'_>) -> Result<()> {
         shutdown::install().map_err(|error| Error::io("cannot wait for signals", error))?;
         let (interval_seconds, full_every_seconds) = (self.interval.into(), self.full_every.into());
         let options = FollowOptions { interval_seconds, full_every_seconds, starts_over: self.start_over };
@@ -56,8 +57,8 @@ fn warn(warning: &Error) {
 /// The state at a time, or else at the end of the location's changes. `None` if a full backup is to be restored as it is.
 pub fn replay(location: &Location, time: Option<&str>) -> Result<Option<Replay>> {
     let Location { store, backup } = location;
-    let (moment, what) = match time {
-        Some(time) => (Some(Moment::at(store, backup.as_deref(), system_time::parse(time, &Style::default())?)?), ""),
+    let (moment, what) = match time.map(past_micros).transpose()? {
+        Some(micros) => (Some(Moment::at(store, backup.as_deref(), micros)?), ""),
         None if backup.is_some() => return Ok(None),
         None => (Moment::latest(store)?, ", the latest moment that the backup covers"),
     };

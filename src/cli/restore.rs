@@ -79,8 +79,8 @@ pub struct Restore {
     /// New name of that database, or of that table, also in another schema or database [default: its name in the backup]
     #[arg(long = "as", value_name = "NAME", requires = "part", conflicts_with_all = ["data_dir", "wal_dir", "discard"])]
     new_name: Option<String>,
-    /// Restore the state at this time from what `backup --follow` has saved, in UTC unless it has a zone [default: the latest]
-    #[arg(long, value_name = "TIME", conflicts_with = "discard")]
+    /// Restore the state at this time from what `backup --follow` has saved, such as -10m, or in UTC unless it has a zone [default: the latest]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "discard")]
     to: Option<String>,
     /// Restore nothing, but drop the hidden rows that an interrupted restore has left in a running cluster
     #[arg(long, conflicts_with_all = ["from", "data_dir", "wal_dir"])]

@@ -1,4 +1,4 @@
-"""`distdb backup --follow` and `distdb restore --to`, on real processes.
+"""`distdb backup --follow` and `distdb restore --to`, on real processes. test_object_storage.py has those in a bucket.
 
 With DISTDB_MAKE_FIXTURE=FILE, the test `damage` saves its backup as a fixture.
 """
@@ -7,20 +7,20 @@ import json
 import os
 import re
 import shutil
+import signal
 import sys
 import tarfile
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 from pathlib import Path
 from threading import Event
 from typing import Any
 
 import psycopg
-from object_storage import Weed
 from servers import HOST, PATIENCE_SECONDS, Node, Process, Row, Servers, main, wait_for
 
 FIXTURE = Path(__file__).parent.parent / "formats/backups/changes-1.tar.xz"
@@ -52,7 +52,7 @@ def sampled_time(node: Node) -> str:
 
     micros = wait_for("a clock sample", sample)
     wait_for("its time", lambda: time.time_ns() // 1000 > micros)
-    return str(datetime.fromtimestamp(0, timezone.utc) + timedelta(microseconds=micros))
+    return str(datetime.fromtimestamp(0, UTC) + timedelta(microseconds=micros))
 
 
 def state(node: Node) -> State:
@@ -77,7 +77,7 @@ def run(node: Node, script: str) -> None:
 class Backup:
     def __init__(self, servers: Servers, place: str = "backups", env: Mapping[str, str] | None = None) -> None:
         self.servers, self.place, self.env = servers, place, env
-        self.data = servers.folder / "restored"
+        self.data = servers.folder / "replayed"
         self.node: Node | None = None
         self.output = ""
 
@@ -118,6 +118,8 @@ CREATE TABLE a (id serial PRIMARY KEY, v int, u text UNIQUE)
 INSERT INTO a (v, u) SELECT g, 'u' || g FROM generate_series(1, 5) g
 CREATE TABLE log (line text); INSERT INTO log SELECT 'line ' || g FROM generate_series(1, 200) g
 CREATE TABLE gone (id int PRIMARY KEY); INSERT INTO gone VALUES (1)
+CREATE TABLE doc (id int PRIMARY KEY, v int UNIQUE, body text) PARTITION BY RANGE (id) WITH (bounds = '{3}')
+INSERT INTO doc SELECT g, g, repeat(md5(g::text), 1000) FROM generate_series(1, 5) g
 INSERT INTO kv.records SELECT convert_to('k' || g, 'UTF8'), '', 'old' FROM generate_series(1, 200) g
 """
 STEPS = [
@@ -125,12 +127,15 @@ STEPS = [
     """
     INSERT INTO a (v, u) VALUES (6, 'u6'), (7, 'u7'); DELETE FROM a WHERE id = 2; UPDATE a SET u = 'u2' WHERE id = 3
     DELETE FROM log WHERE line LIKE '%7'; INSERT INTO log VALUES (repeat('long', 100000))
+    UPDATE doc SET v = -v WHERE id < 3; UPDATE doc SET id = 0 WHERE id = 5
     DELETE FROM kv.records WHERE partition_key < 'k13'; UPDATE kv.records SET value = 'new' WHERE partition_key > 'k7'
     """,
     """
     CREATE INDEX ON a (v); ALTER TABLE a ADD w int DEFAULT 4; DROP TABLE gone; CREATE ROLE clerk
     BEGIN; CREATE INDEX ON a (w); INSERT INTO a (v) VALUES (-1); ROLLBACK
     CREATE DATABASE shop
+    ALTER INDEX doc_v_key SET (placement = 'global')
+    DELETE FROM doc WHERE id = 4; REINDEX TABLE a
     CREATE INDEX CONCURRENTLY ON log (length(line))
     INSERT INTO a (v) SELECT generate_series(1, 300)
     """,
@@ -174,7 +179,7 @@ def every_moment(servers: Servers) -> None:
     backup.command("restore", "--to", moments[0][1], "--table", "gone", "--http-port", node.http_port)
     backup.command("restore", "--to", with_items, "--database", "shop", "--http-port", node.http_port)
     assert (node.sql("TABLE gone"), node.sql("TABLE items", "shop")) == ([(1,)], [(7,)])
-    for uncovered in ["2001-01-01", "2101-01-01"]:
+    for uncovered in ["2001-01-01", "-1 day", "2101-01-01"]:
         backup.refuses("It covers 2", "--to", uncovered)
     # The restored table was filled while it was hidden.
     stop(backup.follow(node))
@@ -292,14 +297,8 @@ def fixture(servers: Servers) -> None:
     check_small_backup(Backup(servers), (servers.folder / "time").read_text())
 
 
-def object_storage(servers: Servers) -> None:
-    with Weed(servers.folder / "weed", [servers.ports() for _ in range(8)]) as weed:
-        backup = Backup(servers, "s3://backups/db", {**weed.environment(), "DISTDB_BACKUP_KEY": "5a" * 32})
-        check_small_backup(backup, make_small_backup(servers.node(), backup))
-        keys = sorted(weed.keys("db/changes/"))
-        assert not any(b"distdb-changes" in weed.get(key) for key in keys)
-        weed.delete(keys[-2])
-        backup.refuses("is missing")
+def wait_for_lost_slots(node: Node) -> None:
+    wait_for("lost slots", lambda: node.value("SELECT bool_and(wal_status = 'lost') FROM pg_replication_slots"))
 
 
 def gaps_and_keep(servers: Servers) -> None:
@@ -308,6 +307,7 @@ def gaps_and_keep(servers: Servers) -> None:
     # History begins anew when a node gives up a core.
     node.stop()
     node = servers.node(data=node.data)
+    wait_for_lost_slots(node)
     in_gap = node.value("INSERT INTO t VALUES (3) RETURNING now()::text")
     follower = backup.follow(node)
     assert "the backup has a gap" in follower.output()
@@ -318,11 +318,15 @@ def gaps_and_keep(servers: Servers) -> None:
     assert "--start-over" in backup.command("backup", "--follow", "--http-port", other.http_port, fails=True)
 
     old = backup.files()
+    strangers = [servers.folder / "backups" / name / "MANIFEST" for name in ["backup-2019", "backup-mine"]]
+    for file in strangers:
+        file.parent.mkdir()
+        file.write_text("mine")
     follower = backup.follow(node, "--full-every", 2, "--keep", 1, until="removed")
     node.sql("INSERT INTO t VALUES (5)")
     stop(follower)
     backup.command("backup", "--keep", 2, "--http-port", node.http_port)
-    assert not any(file.exists() for file in old)
+    assert not any(file.exists() for file in old) and all(file.exists() for file in strangers)
     node.sql("INSERT INTO t VALUES (6)")
     follower = backup.follow(node)
     stop(follower)
@@ -332,8 +336,22 @@ def gaps_and_keep(servers: Servers) -> None:
     node.sql(re.findall(r"SELECT pg_drop.*", follower.output())[0])
     assert node.sql("SELECT slot_name FROM pg_replication_slots") == [("probe",)]
     assert "--start-over" in backup.command("backup", "--follow", "--http-port", node.http_port, fails=True)
-    assert "the backup has a gap" in backup.follow(node, "--start-over").output()
+    follower = backup.follow(node, "--start-over")
+    assert "the backup has a gap" in follower.output()
+
+    # Two commands meet the same gap, and agree on one new slot.
+    retention = ["setting", "set", "--http-port", str(node.http_port), "slot-retention"]
+    follower.child.send_signal(signal.SIGSTOP)
+    servers.distdb(*retention, 1)
+    wait_for_lost_slots(node)
+    servers.distdb(*retention, 1000)
+    second = backup.follow(node)
+    follower.child.send_signal(signal.SIGCONT)
+    # It takes the slot over if the second command stalls.
+    wanted = [re.findall(r"with slot \w+", second.output())[0], "another command reads the slot"]
+    follower.wait_for("the new slot", lambda: any(text in follower.output() for text in wanted))
+    assert node.value("SELECT count(*) FROM pg_replication_slots WHERE wal_status <> 'lost'") == 1
 
 
 if __name__ == "__main__":
-    sys.exit(main([every_moment, cluster, damage, fixture, object_storage, gaps_and_keep]))
+    sys.exit(main([every_moment, cluster, damage, fixture, gaps_and_keep]))

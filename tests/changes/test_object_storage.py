@@ -13,6 +13,7 @@ from pathlib import Path
 
 from object_storage import ACCESS_KEY, BUCKET, SECRET_KEY, Proxy, Reply, Request, Weed, error
 from servers import HOST, PATIENCE_SECONDS, Node, Process, Servers, main
+from test_follow import Backup, check_small_backup, make_small_backup, stop
 
 KEY = "0123456789abcdef" * 4
 TOKEN = "session/token+1"
@@ -314,6 +315,38 @@ def tls(place: Place) -> None:
         place.backup(env={"AWS_CA_BUNDLE": str(certs / "ca.crt")})
 
 
+def follow(place: Place) -> None:
+    node, proxy, backup = place.node, place.proxy, Backup(place.servers, place.url, place.env)
+    place.env["DISTDB_BACKUP_KEY"] = KEY
+    check_small_backup(backup, make_small_backup(node, backup))
+    keys = place.keys("changes/")
+    assert not any(b"distdb-changes" in place.weed.get(key) for key in keys)
+    place.weed.delete(keys[-2])
+    backup.refuses("is missing")
+
+    # The chain's first request arrives once more. Its head knows none of the changes since the full backup.
+    next(it for it in proxy.requests if it.kind == "PUT" and it.key.endswith("/HEAD")).forward()
+    deleting, released = threading.Event(), threading.Event()
+
+    def hold_deletes(request: Request) -> Reply:
+        if request.kind == "DELETE" and "/changes/" in request.key:
+            deleting.set()
+            released.wait(PATIENCE_SECONDS)
+        return request.forward()
+
+    proxy.answer = hold_deletes
+    follower = backup.follow(node, "--keep", 1, "--s3-timeout", 600, until="the backup has a gap")
+    follower.wait_for("--keep", deleting.is_set)
+    position = node.value("INSERT INTO t VALUES (9); SELECT distdb_stream_position()::text")
+    is_saved = f"SELECT bool_or(confirmed_flush_lsn > '{position}') FROM pg_replication_slots"
+    follower.wait_for("changes were saved during --keep", lambda: node.value(is_saved))
+    released.set()
+    follower.wait_for_output("following with slot")
+    stop(follower)
+    assert not set(keys) & set(place.keys("changes/"))
+    assert backup.restore().sql("SELECT id FROM t ORDER BY 1") == [(2,), (9,)]
+
+
 def bucket(servers: Servers) -> None:
     """The cases share the servers, which take seconds to start."""
     weed = servers.cleanup.enter_context(Weed(servers.folder / "weed", [servers.ports() for _ in range(8)]))
@@ -329,6 +362,7 @@ def bucket(servers: Servers) -> None:
         passing_faults,
         lasting_faults,
         tls,
+        follow,
     ]:
         with Proxy(weed, servers.ports()) as proxy:
             case(Place(servers, node, proxy, f"a b+ü/{case.__name__}"))

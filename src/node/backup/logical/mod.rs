@@ -47,7 +47,8 @@ pub use self::{
 };
 
 use crate::{
-    base::sqlstate::SqlState,
+    base::{self, sqlstate::SqlState, text::Style},
+    catalog::past::time_of,
     env::{self, private},
     error::{Error, Result},
     node::Watch,
@@ -74,6 +75,12 @@ pub fn is_logical(folder: &Path) -> bool {
 /// The names of the tables that were unavailable when a backup was made. It has only their definitions.
 pub fn skipped_tables(folder: &Path) -> Result<Vec<String>> {
     Ok(Saved::in_folder(folder)?.skipped().into_iter().map(|part| part.name).collect())
+}
+
+/// Microseconds since the Unix epoch for a time, which is in UTC unless it has a zone, or for an interval such as `-10m`.
+#[doc(hidden)]
+pub fn past_micros(time: &str) -> Result<i64> {
+    time_of(&base::value::Value::text(time), &Style::default(), env::wall_micros())
 }
 
 /// What [`verify`] has found.

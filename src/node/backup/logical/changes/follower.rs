@@ -1,7 +1,7 @@
 //! Stores the pages of a slot in a chain. The slot moves only to the position of a stored head, so a kill at any point loses nothing.
 
 use super::{
-    chain::Chain,
+    chain::{Base, Chain},
     feed::{Acquired, Page},
     file::{self, FileName, Header},
     warning,
@@ -72,6 +72,9 @@ pub(super) struct Follower<'a> {
     options: FollowOptions,
     reader: String,
     link: Option<Link>,
+    /// The slot that it has tried last, and whether a new chain has to follow that one.
+    slot: Option<String>,
+    has_gap: bool,
     /// Before that, most errors mean that the command was started wrongly.
     has_started: bool,
     /// The last cause of a delay, and the tables outside the stream. Each is reported once.
@@ -81,8 +84,8 @@ pub(super) struct Follower<'a> {
 
 impl<'a> Follower<'a> {
     pub fn new(store: &'a Store, options: FollowOptions, post: Post<'a>, report: &'a dyn Fn(Notice)) -> Result<Self> {
-        let (link, has_started, trouble, other_tables) = Default::default();
-        Ok(Follower { store, post, report, options, reader: random_id()?, link, has_started, trouble, other_tables })
+        let (reader, (link, slot, has_gap, has_started, trouble, other_tables)) = (random_id()?, Default::default());
+        Ok(Follower { store, post, report, options, reader, link, slot, has_gap, has_started, trouble, other_tables })
     }
 
     /// The chain that it writes now.
@@ -135,14 +138,21 @@ impl<'a> Follower<'a> {
         (self.post)(&format!("/backup/{route}?slot={}&reader={}&{parameters}", chain.slot(), self.reader), &[])
     }
 
-    fn connect(&self) -> Result<Link> {
-        if Chain::all(self.store)?.is_empty() {
+    fn newest_slot(&self) -> Result<Option<String>> {
+        Ok(Chain::all(self.store)?.first().map(Chain::slot))
+    }
+
+    fn connect(&mut self) -> Result<Link> {
+        // A second command may have met the gap first, and begun the next chain.
+        let newest = self.newest_slot()?;
+        if newest.is_none() || self.has_gap && newest == self.slot {
             Chain::create(self.store)?;
         }
         // Of two commands that have both created a chain, both take the same.
         let mut chains = Chain::all(self.store)?.into_iter();
         let chain =
             chains.next().ok_or_else(|| Error::corrupt("the location does not list a file that was written"))?;
+        (self.slot, self.has_gap) = (Some(chain.slot()), false);
         let is_new = chain.head()?.position == Timestamp::MIN;
         for earlier in chains.filter(|_| is_new) {
             // Most are gone already, or belong to another cluster.
@@ -162,6 +172,10 @@ impl<'a> Follower<'a> {
         let mut head = Header { format, ..chain.head()? };
         Manifest::check_format(format, &self.store.path(&head.name))?;
         if head.position == Timestamp::MIN {
+            // The slot was created a second time, or a delayed request has put the first head back.
+            if Base::all(self.store)?.flatten().any(|base| base.is_in(&chain) && base.timestamp < confirmed) {
+                return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, "the slot has moved beyond a full backup"));
+            }
             head.position = confirmed;
             file::write(self.store, &head, &[])?;
         }
@@ -179,7 +193,10 @@ impl<'a> Follower<'a> {
 
     /// With `samples` it has the node take a sample, and stores the page at once. After an error there is no link.
     fn advance(&mut self, samples: bool) -> Result<bool> {
-        let mut link = self.link.take().map_or_else(|| self.connect(), Ok)?;
+        let mut link = match self.link.take() {
+            Some(link) => link,
+            None => self.connect()?,
+        };
         let answer = self.ask("changes", &link.chain, &format!("stored={}&sample={samples}", link.stored.0))?;
         let page: Page = serde_json::from_value(answer).map_err(invalid_response)?;
         if !link.has_read && link.head.samples.last().is_some_and(|last| page.last_sample != Some(*last)) {
@@ -216,6 +233,10 @@ impl<'a> Follower<'a> {
 
     fn recover(&mut self, error: Error) -> Result<bool> {
         let state = error.state();
+        // A second command has begun the next chain, and dropped the slot of this one.
+        if state == SqlState::UNDEFINED_OBJECT && self.newest_slot().is_ok_and(|newest| newest != self.slot) {
+            return Ok(false);
+        }
         let is_unrelated = [SqlState::UNDEFINED_OBJECT, SqlState::DATA_CORRUPTED].contains(&state);
         if state == SqlState::SNAPSHOT_TOO_OLD || is_unrelated && std::mem::take(&mut self.options.starts_over) {
             let hint = "A new full backup follows. The times between the last saved change and that backup cannot be restored.";
@@ -223,7 +244,8 @@ impl<'a> Follower<'a> {
             (self.report)(Notice::Warning(
                 error.detail().into_iter().fold(gap, |gap, it| gap.with_detail(it.to_owned())),
             ));
-            return Chain::create(self.store).map(|()| false);
+            self.has_gap = true;
+            return Ok(false);
         }
         let is_in = |classes: &[&str]| classes.iter().any(|class| state.as_str().starts_with(class));
         self.has_started |= state == SqlState::OBJECT_IN_USE;

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `feed.rs` | runs in the node: holds the slot, and serves the stream in pages |
 //! | `follower.rs` | stores the pages, and confirms what is stored |
-//! | `schedule.rs` | the loop of the command, with its full backups |
+//! | `schedule.rs` | the loops of the command: one saves changes, and one makes full backups |
 //! | `file.rs`, `chain.rs` | the format of change files, and the sequence of them that one slot has fed |
 //! | `moment.rs` | finds the timestamp and the full backup for a time |
 //! | `replay.rs`, `sort.rs` | merge that backup with the last change of each key |
@@ -29,7 +29,7 @@ pub(super) use feed::{Anchor, backup_slots};
 pub use follower::{FollowOptions, Notice};
 pub use moment::Moment;
 pub use replay::Replay;
-pub use schedule::follow;
+pub use schedule::{SharedPost, follow};
 pub use {file::Change, sort::Sorter};
 
 use crate::{
