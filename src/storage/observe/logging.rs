@@ -11,7 +11,7 @@ use tracing_subscriber::{EnvFilter, filter::LevelFilter, fmt};
 pub const DEFAULT_LEVEL: &str = "info";
 
 /// The crates below `distdb`. A line's target begins with the name of the crate that wrote it.
-const CRATES: [&str; 7] = ["base", "catalog", "storage", "exec", "sql", "shard", "coordinator"];
+const CRATES: [&str; 8] = ["base", "catalog", "storage", "exec", "optimizer", "sql", "shard", "coordinator"];
 
 /// Sends log lines of this level and above to standard error. `level` is error, warn, info, debug, trace or off, or
 /// directives such as `info,distdb::storage=debug`. Later calls in the same process change nothing.
