@@ -9,8 +9,8 @@ use crate::{
         },
         sqlstate::SqlState,
     },
-    cluster::slots,
     config,
+    node::slots,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use indicatif::HumanBytes;

@@ -76,7 +76,7 @@ pub(super) fn past_rows(
 /// The catalog that describes the table, and whether the time stays open. For a parameter without a value it is the present one.
 fn catalog_of(binder: &mut Binder<'_>, time: SystemTime<'_>) -> Result<(Arc<PastCatalog>, bool)> {
     let context = binder.context;
-    if let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(written), .. }) = time.tree
+    if let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(written), span: _ }) = time.tree
         && let Ok(micros) = system_time::parse(written, context.style)
     {
         return Ok((context.statistics.catalog_at(micros)?, false));
