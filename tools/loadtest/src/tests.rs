@@ -132,7 +132,7 @@ fn a_run_makes_exactly_the_operations_asked_for() {
 #[test]
 fn a_lost_update_is_reported() {
     // A closed loop of one client: nothing overlaps, so each row's last version is known.
-    let options = Options { clients: 1, ..options(None, Some(Duration::from_millis(30))) };
+    let options = Options { clients: 1, operations: Some(200), ..options(None, None) };
     let plan = plan(Workload::YcsbA);
     let cluster = one(&plan, Fault::None);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
