@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `source.rs` | reads versions and past rows from tablets, through failovers |
 //! | `round.rs` | finds the storages and tablets of a round, and sorts their versions |
+//! | `intake.rs` | ends a round earlier if the disk has no room to sort it |
 //! | `reader.rs` | turns rounds into events |
 //! | `transaction.rs` | decides which versions of a commit are changes, and what a new storage means |
 //! | `published.rs` | applies actions and row filters, and orders a transaction's changes |
@@ -17,6 +18,7 @@
 //!
 //! It knows no slots: the caller keeps the horizon at or before the position.
 
+mod intake;
 mod published;
 mod reader;
 mod record;

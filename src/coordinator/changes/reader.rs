@@ -26,13 +26,15 @@ pub struct Reader {
     until: Timestamp,
     places: Places,
     round: Option<Versions>,
+    /// Whether that round has ended before the present, so that the next follows without an [`Event::Closed`].
+    is_partial: bool,
     sending: Option<Transaction>,
 }
 
 impl Reader {
     pub fn new(source: Rc<Source>, scope: Scope, catalog: Arc<Catalog>, after: Timestamp) -> Reader {
         let (tables, places) = (PublishedTables::new(&source, &scope, &catalog), Places::of(&scope, &catalog));
-        Reader { source, scope, catalog, tables, until: after, places, round: None, sending: None }
+        Reader { source, scope, catalog, tables, until: after, places, round: None, is_partial: false, sending: None }
     }
 
     pub async fn next(&mut self) -> Result<Event> {
@@ -52,11 +54,24 @@ impl Reader {
         }
     }
 
-    /// Begins the next transaction that has changes, or ends the round.
+    /// Begins the next transaction that has changes, or reports that the stream has caught up.
     async fn begin(&mut self) -> Result<Event> {
-        if self.round.is_none() {
-            boxed(self.read_round()).await?;
+        loop {
+            if self.round.is_none() {
+                boxed(self.read_round()).await?;
+            }
+            if let Some(begin) = self.begin_in_round().await? {
+                return Ok(begin);
+            }
+            self.round = None;
+            if !self.is_partial {
+                return Ok(Event::Closed(self.until));
+            }
         }
+    }
+
+    /// `None` if the round has no more changes.
+    async fn begin_in_round(&mut self) -> Result<Option<Event>> {
         while let Some(versions) = &mut self.round
             && let Some(at) = versions.next_commit()
         {
@@ -73,20 +88,20 @@ impl Reader {
             let transaction = commit.read(versions, &mut self.tables, changes).await?;
             if !transaction.truncated.is_empty() || transaction.changes.peek().is_some() {
                 self.sending = Some(transaction);
-                return Ok(Event::Begin { timestamp: at, catalog: after });
+                return Ok(Some(Event::Begin { timestamp: at, catalog: after }));
             }
         }
-        self.round = None;
-        Ok(Event::Closed(self.until))
+        Ok(None)
     }
 
     async fn read_round(&mut self) -> Result<()> {
         let until = self.source.present().await?;
         if until > self.until {
-            let round = Round { source: &self.source, scope: &self.scope, since: self.until, until };
+            let mut round = Round { source: &self.source, scope: &self.scope, since: self.until, until };
             self.round = Some(round.collect(&self.catalog, &mut self.places).await?);
-            self.until = until;
+            self.until = round.until;
         }
+        self.is_partial = self.until < until;
         Ok(())
     }
 }

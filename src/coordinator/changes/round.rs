@@ -5,6 +5,7 @@
 
 use super::{
     Scope,
+    intake::Intake,
     record::Change,
     source::{Source, index_prefix},
 };
@@ -125,15 +126,28 @@ pub struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// `first` and `places` are those of `since`. Afterwards `places` are those of `until`.
-    pub async fn collect(&self, first: &Arc<Catalog>, places: &mut Places) -> Result<Versions> {
+    /// `first` and `places` are those of `since`. Afterwards `places` are those of `until`, which is lowered if the disk lacks room.
+    pub async fn collect(&mut self, first: &Arc<Catalog>, places: &mut Places) -> Result<Versions> {
+        loop {
+            match self.try_collect(first, places).await? {
+                Ok(versions) => return Ok(versions),
+                Err(earlier) => (self.until, *places) = (earlier, Places::of(self.scope, first)),
+            }
+        }
+    }
+
+    /// The versions, or an earlier end to try.
+    async fn try_collect(&self, first: &Arc<Catalog>, places: &mut Places) -> Result<Result<Versions, Timestamp>> {
         let (system, mut sorter) = (catalog::system_tablet(first), self.source.sorter());
+        let mut intake = Intake::new(self.since, self.until);
         let mut prefixes = vec![SYSTEM_PREFIX.to_vec()];
         if self.scope.is_everything() {
             prefixes.extend([Counter::prefix().to_vec(), history::clock::key()]);
         }
         let sources = prefixes.into_iter().map(|prefix| VersionSource { prefix, with_previous: false });
-        self.scan(&[system], sources.collect(), &mut sorter).await?;
+        if let Some(earlier) = self.scan(&[system], sources.collect(), &mut sorter, &mut intake).await? {
+            return Ok(Err(earlier));
+        }
 
         let (mut of_system, mut sorter) = (Versions(sorter.finish().await?), self.source.sorter());
         let mut catalog = first.clone();
@@ -155,12 +169,15 @@ impl Round<'_> {
 
         let tablets = Vec::from_iter(places.tablets.iter().copied());
         for storages in Vec::from_iter(places.storages.iter().copied()).chunks(SOURCES_MAX) {
-            self.scan(&tablets, storages.iter().map(|storage| self.source_of(*storage)).collect(), &mut sorter).await?;
+            let sources = storages.iter().map(|storage| self.source_of(*storage)).collect();
+            if let Some(earlier) = self.scan(&tablets, sources, &mut sorter, &mut intake).await? {
+                return Ok(Err(earlier));
+            }
         }
         if !Arc::ptr_eq(first, &catalog) {
             *places = Places::of(self.scope, &catalog);
         }
-        sorter.finish().await.map(Versions)
+        Ok(Ok(Versions(sorter.finish().await?)))
     }
 
     fn source_of(&self, storage: StorageId) -> VersionSource {
@@ -170,16 +187,28 @@ impl Round<'_> {
         }
     }
 
-    async fn scan(&self, tablets: &[TabletId], sources: Vec<VersionSource>, sorter: &mut Sorter) -> Result<()> {
+    /// Adds versions to the sorter. It stops and returns an earlier end if they are too many.
+    async fn scan(
+        &self,
+        tablets: &[TabletId],
+        sources: Vec<VersionSource>,
+        sorter: &mut Sorter,
+        intake: &mut Intake,
+    ) -> Result<Option<Timestamp>> {
         let query = VersionQuery { since: self.since, until: self.until, sources };
         let mut scan = VersionScan::new(self.source.shard.router(), tablets.to_vec(), query);
         while let Some((tablet, page)) = self.source.page(&mut scan, tablets).await? {
             for version in page {
                 let change = Change { old: version.previous.as_deref(), new: version.value.as_deref() };
-                sorter.push(sort_key(version.at, &version.key), change.encode(tablet.0)).await?;
+                let (key, record) = (sort_key(version.at, &version.key), change.encode(tablet.0));
+                intake.add(version.at, (key.len() + record.len()) as u64);
+                sorter.push(key, record).await?;
                 self.source.shard.env().yield_if_needed().await;
             }
+            if let Some(earlier) = intake.earlier_end(self.source.available_bytes()) {
+                return Ok(Some(earlier));
+            }
         }
-        Ok(())
+        Ok(None)
     }
 }

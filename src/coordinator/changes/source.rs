@@ -41,6 +41,11 @@ impl Source {
         Sorter::new(self.shard.scratch())
     }
 
+    /// The space that this node's disk has beyond its reserve.
+    pub fn available_bytes(&self) -> u64 {
+        self.shard.tablets().reserve().available_bytes().unwrap_or(u64::MAX)
+    }
+
     pub async fn catalog_at(&self, position: Timestamp) -> Result<Catalog> {
         self.shard.router().require_feature(Feature::ChangeStreams)?;
         self.shard.kv().catch_up().await?;
