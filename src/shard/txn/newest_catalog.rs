@@ -5,7 +5,7 @@
 use super::topology_lease::TopologyLease;
 use crate::{
     base::{
-        ids::{DatabaseId, StorageId},
+        ids::{DatabaseId, StorageId, TabletId},
         time::Timestamp,
     },
     catalog::{Catalog, Delta, DeltaLog, replacement},
@@ -19,6 +19,8 @@ use std::sync::{
 
 /// The most dropped storages whose databases are remembered. Others wait for the readers of all databases.
 const DROPPED_MAX: usize = 4096;
+/// The most tablets whose last loss of partitions is remembered. The oldest tablets are forgotten first.
+const RELEASED_MAX: usize = 16_384;
 
 /// A catalog whose version can be read without a lock.
 #[derive(Debug, Default)]
@@ -38,6 +40,8 @@ struct State {
     /// Empty, or ends with the version of `catalog`.
     log: DeltaLog,
     dropped: BTreeMap<StorageId, DatabaseId>,
+    /// See [`NewestCatalog::last_release`].
+    released: BTreeMap<TabletId, u64>,
 }
 
 impl NewestCatalog {
@@ -120,8 +124,22 @@ impl NewestCatalog {
         database_in(&state.catalog, storage).or_else(|| state.dropped.get(&storage).copied())
     }
 
+    /// The last version that may have taken partitions from a tablet.
+    pub(crate) fn last_release(&self, tablet: TabletId) -> Option<u64> {
+        self.lock().released.get(&tablet).copied()
+    }
+
     fn replace(&self, state: &mut State, catalog: Arc<Catalog>) {
         let changed = catalog.tables_changed_since(&state.catalog);
+        let keyspaces = changed.iter().filter_map(|id| state.catalog.table(*id)).flat_map(|table| table.keyspaces());
+        let removed =
+            keyspaces.filter(|id| catalog.keyspace(*id).is_none()).filter_map(|id| state.catalog.keyspace(id));
+        for keyspace in removed.cloned().chain(catalog.keyspaces_before_moves(&state.catalog)) {
+            state.released.extend(keyspace.tablets().map(|(tablet, _)| (tablet, catalog.version())));
+        }
+        while state.released.len() > RELEASED_MAX {
+            state.released.pop_first();
+        }
         let storages = changed.into_iter().filter_map(|id| Some(state.catalog.table(id)?.storage));
         for storage in storages.filter(|storage| catalog.is_gone(*storage)) {
             if state.dropped.len() >= DROPPED_MAX {

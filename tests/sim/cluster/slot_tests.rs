@@ -299,13 +299,19 @@ fn a_rebuilt_or_removed_tablet_invalidates_slots() {
                 run_on(first, &["DROP TABLE one"]).await;
                 vec![Command::RemoveNode { node: last.name() }]
             };
+            let before = shard(first).control().topology();
             machines.stop(last, true);
             for command in commands {
                 pass(&env, 10).await;
                 assert_eq!(invalidation(first, "s").await, None);
                 manage::run(&shard(first), &Holds::new(&machines.config(first)), command).await.unwrap();
             }
-            pass(&env, if rebuilds { 1 } else { 40 }).await;
+            let (until, topology) = (env.now() + 2 * HEALED_MAX, || shard(first).control().topology());
+            let is_intact = |id| topology().tablets.get(id).is_some_and(|it| it.incomplete_before.is_none());
+            while before.tablets.keys().all(is_intact) {
+                assert!(env.now() < until, "{rebuilds}: {:?}", topology());
+                pass(&env, 1).await;
+            }
             assert_lost(first, "s").await;
         });
     }

@@ -163,18 +163,21 @@ fn too_old(kv: &Kv, micros: i64, window: Option<&Window>) -> Error {
     ))
 }
 
-/// The tablets that no table uses any more, each with the time at which that was noticed.
+/// The tablets that no table uses any more, each with the time at which that was noticed, and its last release of partitions by then.
 #[derive(Default)]
-pub struct UnusedTablets(BTreeMap<TabletId, Timestamp>);
+pub struct UnusedTablets(BTreeMap<TabletId, (Timestamp, Option<u64>)>);
 
 impl UnusedTablets {
     /// Takes all tablets that are unused now, and returns those that hold no history, or whose majority is on dead nodes that an
     /// operator has removed. These cannot move, and would hold up that removal for the whole window.
     pub fn without_history(&mut self, kv: &Kv, mut unused: Vec<TabletId>) -> Vec<TabletId> {
         let (clock, topology) = (kv.router().tablets().clock(), kv.router().topology());
-        self.0.retain(|tablet, _| unused.contains(tablet));
+        let last_release = |tablet: TabletId| clock.shared().newest_catalog().last_release(tablet);
+        // A table may have come and gone since the last call.
+        self.0.retain(|tablet, (_, release)| unused.contains(tablet) && *release == last_release(*tablet));
         unused.retain(|tablet| {
-            let since = *self.0.entry(*tablet).or_insert_with(|| clock.now());
+            let release = last_release(*tablet);
+            let (since, _) = *self.0.entry(*tablet).or_insert_with(|| (clock.now(), release));
             since < clock.shared().kept_from()
                 || topology.pool_of(*tablet).mode != Mode::Raft
                 || topology.loses_history_with(*tablet, |node| kv.control().is_dead(node))
@@ -186,7 +189,7 @@ impl UnusedTablets {
     pub fn are_needed_by_slots(&self, kv: &Kv, tablets: &[TabletId]) -> bool {
         let (floor, topology) = (kv.router().tablets().clock().shared().slot_floor().get(), kv.router().topology());
         let mut of_raft = tablets.iter().filter(|tablet| topology.pool_of(**tablet).mode == Mode::Raft);
-        of_raft.any(|tablet| self.0.get(tablet).is_some_and(|since| *since >= floor))
+        of_raft.any(|tablet| self.0.get(tablet).is_some_and(|(since, _)| *since >= floor))
     }
 }
 
