@@ -6,7 +6,7 @@ use super::{
     publication,
 };
 use crate::cluster::{
-    Fault, HEALED_MAX, Plan, START_MAX, Scenario,
+    Errand, Fault, HEALED_MAX, Plan, START_MAX, Scenario,
     client::Client,
     commit_tests::{seeds, strike},
     history_tests::small_plan,
@@ -217,6 +217,10 @@ async fn stream_under_faults(scenario: &Scenario, drops_change: bool) -> Vec<Str
     ];
     let clients = clients.map(|client| env.spawn(TaskClass::Query, client));
     env.spawn(TaskClass::Query, load(scenario.client(103), is_over.clone())).detach();
+    if !scenario.plan.errands.is_empty() {
+        let operating = scenario.operator(5).run(0, scenario.plan.errands.clone(), is_over.clone());
+        env.spawn(TaskClass::Query, operating).detach();
+    }
     env.sleep(Duration::from_secs(1)).await;
     strike(scenario, if scenario.plan.seed % 4 == 3 { "late_u" } else { "late" }, &is_over).await;
     for client in clients {
@@ -253,7 +257,13 @@ fn problems(plan: Plan, drops_change: bool) -> Vec<String> {
 
 fn plan(seed: u64, nodes: u32) -> Plan {
     let plan = Plan { faults: 8, repartitions: true, errands: Vec::new(), ..small_plan(seed, nodes) };
-    if nodes == 1 { Plan { cores: 3, kinds: FAULTS_OF_ONE_NODE, outage_after: None, ..plan } } else { plan }
+    match (nodes, seed % 8) {
+        (1, _) => Plan { cores: 3, kinds: FAULTS_OF_ONE_NODE, outage_after: None, ..plan },
+        (_, 0 | 4) => Plan { errands: vec![Errand::Join, Errand::Lead], ..plan },
+        // The others stop counting that node's horizon.
+        (_, 6) => Plan { long_partition: Some(Duration::from_secs(35)), ..plan },
+        _ => plan,
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::cluster::{
 };
 use distdb::{
     base::{sqlstate::SqlState, time::Timestamp, value::Value},
+    cluster::Change,
     coordinator::{
         DEFAULT_NAMESPACE, Export, RecordKey, RestoreStep, Session, TableChoice, TableStep,
         changes::{ChangeStream, Event, Scope},
@@ -351,4 +352,46 @@ fn a_transaction_may_be_larger_than_the_memory() {
         println!("{peak} bytes of memory, {spilled} spilled");
         assert!(rows == ROWS + 1 && peak < BUDGET / 2 && spilled > 2 * BUDGET as u64, "{rows} {peak} {spilled}");
     });
+}
+
+/// The stored versions share their long value, and each sorted one has it twice.
+#[test]
+fn a_backlog_may_be_larger_than_the_disk() {
+    const FREE_BYTES: u64 = 8 << 20;
+    const UPDATES: i64 = 80;
+    with_table_of(
+        Plan { adjust: |options| options.statements_bytes_max = 2 << 20, ..plan(1) },
+        |scenario| async move {
+            let setup = "CREATE TABLE t (k INT PRIMARY KEY, n INT, v TEXT); CREATE PUBLICATION p FOR ALL TABLES;
+            INSERT INTO t VALUES (0, 0, repeat('long', 25000))";
+            let (mut subscription, only) = (Subscription::after(&scenario, setup).await, &scenario.machines.all[0]);
+            let mut expected = Vec::new();
+            for n in 1..=UPDATES {
+                subscription.run("UPDATE t SET n = n + 1 WHERE k = 0").await;
+                expected.push(vec![n]);
+                if n == UPDATES / 2 {
+                    subscription
+                        .run("ALTER TABLE t ADD c INT; INSERT INTO t SELECT g, -g, v FROM t, generate_series(1, 25) g")
+                        .await;
+                    expected.push(Vec::from_iter((1..=25).map(|k| -k)));
+                }
+            }
+            let reserve = Change::Set { name: "disk_reserve".into(), value: Some(FREE_BYTES / 2) };
+            subscription.shard.control().change_topology(reserve).await.unwrap();
+            only.disk().set_size(only.disk_bytes() + FREE_BYTES);
+            scenario.env.sleep(Duration::from_secs(3)).await;
+            let (mut transactions, mut peak) = (Vec::<Vec<i64>>::new(), 0);
+            loop {
+                match subscription.stream.next().await.unwrap() {
+                    Event::Begin { .. } => transactions.push(Vec::new()),
+                    Event::Row { new: Some(new), .. } => transactions.last_mut().unwrap().extend(new[1].as_integer()),
+                    Event::Closed(_) => break,
+                    _ => {}
+                }
+                peak = subscription.shard.scratch().statistics().bytes.max(peak);
+            }
+            assert_eq!(transactions, expected);
+            assert!(0 < peak && peak < FREE_BYTES, "{peak}");
+        },
+    );
 }
