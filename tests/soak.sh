@@ -82,6 +82,17 @@ python_examples() (
     PATH="$PWD/target/checked:$PATH" "$work/python/bin/python" -B tools/python/tests/snippets.py "$shared/seeds"
 )
 
+# Change streams, `distdb replicate` and backups against PostgreSQL 18 and SeaweedFS, with their long cases.
+changes() (
+  source tests/servers.sh
+  python3 -m venv "$work/python" && install_peers &&
+    "$work/python/bin/pip" install -q 'psycopg[binary]==3.3.11' psycopg2-binary==2.9.13 || exit 1
+  for script in tests/changes/test_*.py; do
+    DISTDB_SOAK=1 "$work/python/bin/python" -B "$script" target/checked/distdb || status=1
+  done
+  exit $status
+)
+
 # The node tests that use files, sockets and timers in ways of their own, on the portable back end.
 without_io_uring() {
   tests/seccomp.py cargo test --workspace --profile checked --test node -- backup:: certificates:: cluster:: driver:: faults:: \
@@ -122,6 +133,8 @@ case "${1:-30}" in
     applications || status=1
     scalable $((now * 10000)) "$minutes" || status=1
     python_examples || status=1
+    changes || status=1
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items --quiet || status=1
     ;;
 esac
 exit $status
