@@ -124,7 +124,6 @@ impl ChangeStream {
     }
 
     /// The next event. It waits for tablets that are unavailable, and dropping the future loses nothing. An error is final.
-    #[allow(clippy::should_implement_trait)]
     pub fn next(&mut self) -> Boxed<'_, Result<Event>> {
         boxed(async move {
             let stepped = self.step.as_mut().map_err(|error| error.clone())?.await;

@@ -60,8 +60,8 @@ fn expected(world: &World, query: &VersionQuery) -> Vec<CommittedVersion> {
 async fn write_repeatedly(world: &mut World) {
     let (keys, mut spills) = (Vec::from_iter(world.batch().into_iter().map(|(key, _)| key)), Vec::new());
     let write = |world: &mut World, at: u64| {
-        let writes =
-            keys.iter().filter_map(|key| world.random.one_in(2).then(|| (key.clone(), world.value()))).collect();
+        let chosen = Vec::from_iter(keys.iter().filter(|_| world.random.one_in(2)));
+        let writes = chosen.into_iter().map(|key| (key.clone(), world.value())).collect();
         world.apply(at, None, writes);
     };
     for _ in 0..3 {
