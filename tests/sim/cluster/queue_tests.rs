@@ -124,6 +124,11 @@ fn polls_step_over_few_dead_entries_on_one_node() {
 }
 
 #[test]
+fn polls_step_over_few_dead_entries_on_sixteen_cores() {
+    check_polls(Shape::Single { cores: 16 }, 0);
+}
+
+#[test]
 fn polls_step_over_few_dead_entries_on_three_nodes() {
     check_polls(Shape::Cluster { nodes: 3, cores: 1 }, 2);
 }
