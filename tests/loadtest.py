@@ -312,6 +312,7 @@ def test_embedded_clients_run_on_the_cores_that_the_flags_set(bench: Bench) -> N
     bench.run(f"load ycsb-a {url} --rows 100 --cores 2")
     assert "loaded with --cores 2" in bench.run(f"run ycsb-a {url} --cores 1", 1)
     assert "memory" in bench.run("ycsb-a embedded:sized --memory 1k", 1)
+    assert "may not run on CPU" in bench.run(f"ycsb-a embedded:sized --cpus {cpu + 1}", 1)
     bench.report(f"run ycsb-a {url} --batch 100")  # more rows than either core has
     # A shard refuses a key of another core, which would be an error in the report.
     for _ in range(10):
@@ -321,6 +322,13 @@ def test_embedded_clients_run_on_the_cores_that_the_flags_set(bench: Bench) -> N
     assert [(server["cores"], server["memory_bytes"]) for server in servers] == [(2, 256 << 20)]
     assert [(core["core"], core["cpu"]) for core in servers[0]["by_core"]] == [(0, cpu), (1, cpu)]
     bench.run(f"clean ycsb-a {url}")
+
+
+def test_too_little_memory_for_a_new_embedded_node_drops_nothing(bench: Bench) -> None:
+    bench.run("load ycsb-c embedded:small --rows 9 --cores 1")
+    # It is enough only where a new node gets one core.
+    bench.spawn(bench.loadtest, "load ycsb-c embedded:small --rows 9 --memory 64MiB").popen.wait(TIMEOUT_S)
+    assert bench.report("ycsb-c embedded:small --reuse")["rows"] == 9
 
 
 def test_a_queue_notices_a_job_that_another_client_took(bench: Bench) -> None:

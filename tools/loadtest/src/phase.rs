@@ -69,6 +69,9 @@ pub async fn perform(
     if matches!(phase, Phase::All | Phase::Load) && !flags.reuse {
         // Flags that do not fit together must fail before the load drops anything.
         flags.plan_on(given.workload, options.clients, &Manifest::of(&given)).map_err(invalid)?;
+        if let Target::Embedded(embedded) = cluster.target(0) {
+            embedded.check_new_node()?;
+        }
     }
     let version = cluster.any(async |target| target.version().await).await?;
     let progress = Progress::new(options.duration.map(|duration| duration.as_secs_f64()));

@@ -76,7 +76,26 @@ impl Embedded {
         // Wrong flags must fail before a load drops anything. Without --cores, the folder may have as few as one.
         let config = NodeConfig { cores: flags.cores.map_or(1, usize::from), ..embedded.config() };
         config.check().map_err(|error| failure(error).message)?;
+        if let Cpus::List(listed) = &config.cpus {
+            let available =
+                distdb::env::cpu::available().map_err(|cause| format!("cannot read the list of CPUs: {cause}"))?;
+            if let Some(cpu) = listed.iter().find(|cpu| !available.contains(cpu)) {
+                return Err(format!(
+                    "--cpus: this process may not run on CPU {cpu}, only on {}",
+                    Cpus::List(available)
+                ));
+            }
+        }
         Ok(embedded)
+    }
+
+    /// Fails if the flags do not fit the new node that a load makes, which may have more cores than the present one.
+    pub fn check_new_node(&self) -> Result<(), Failure> {
+        let mut config = self.config();
+        if let (None, Some(Cpus::List(listed))) = (self.flags.cores, &self.flags.cpus) {
+            config.cores = config.cores.min(listed.len());
+        }
+        config.check().map_err(failure)
     }
 
     fn config(&self) -> NodeConfig {
