@@ -201,7 +201,9 @@ impl Shared {
                 }
             }
             Err(failure) => {
-                self.statistics.outages_with(node).iter().for_each(|it| it.failed(task));
+                for outages in self.statistics.outages_with(node) {
+                    if failure.is_about_data() { outages.answered(task, end) } else { outages.failed(task) }
+                }
                 self.statistics.record_failed_kind(operation.kind());
                 self.statistics.record_failure(node, failure, failure.effect == Effect::Unknown && writes(operation));
             }

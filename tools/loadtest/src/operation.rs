@@ -247,6 +247,11 @@ impl Failure {
         }
     }
 
+    /// Whether the server ran the request and rejected its data: a wrong value, a violated constraint or `RAISE`.
+    pub fn is_about_data(&self) -> bool {
+        ["22", "23", "P0"].into_iter().any(|class| self.kind.starts_with(class))
+    }
+
     pub fn reconnect(mut self) -> Failure {
         self.reconnect = true;
         self

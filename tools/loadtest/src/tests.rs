@@ -169,6 +169,15 @@ fn refused_and_done_is_reported() {
 }
 
 #[test]
+fn an_error_about_the_data_begins_no_outage() {
+    let options = Options { clients: 1, operations: Some(1), ..options(None, None) };
+    for (fault, is_out) in [(Fault::DoRefused(1), false), (Fault::LoseAnswer(1), true)] {
+        let (outcomes, _) = run_with(Workload::Insert, fault, &options);
+        assert_eq!(outcomes.statistics.outages.is_out(outcomes.end + Duration::from_secs(60)), is_out, "{fault:?}");
+    }
+}
+
+#[test]
 fn corrupt_content_is_reported() {
     let (_, verification) = run(Workload::Insert, Fault::Corrupt(3));
     assert_eq!((verification.wrong, verification.passed()), (1, false), "{verification:?}");
