@@ -362,6 +362,12 @@ def test_a_pause_between_requests_is_no_outage(bench: Bench) -> None:
     assert target["unavailable"]["longest_s"] <= slowest_s * 1.01, target["unavailable"]
 
 
+def test_a_bulk_load_honours_its_flags_or_warns(bench: Bench) -> None:
+    run = f"bulk-load {bench.node.pg} --rows 50 --clients 1"
+    assert saved(bench, f"{run} --outage 1us")["targets"][0]["unavailable"]["count"] == 1
+    assert "warning: --duration has no effect" in bench.run(f"{run} --duration 1")
+
+
 def test_generators_start_at_once(bench: Bench) -> None:
     for workload in ["insert", "ycsb-a --rows 50", "bank --rows 50", "tpcc --warehouses 2 --shrink 100"]:
         bench.reports(*(f"{workload} {bench.node.pg} --generator {number}/2" for number in (1, 2)))

@@ -350,13 +350,14 @@ async fn client(shared: Arc<Shared>, task: usize, slot: Arc<Slot>) {
     let (mut session, mut failures) = (None::<Connection>, 0);
     let mut timer = pin!(tokio::time::sleep(shared.options.timeout));
     while let Some(intended) = shared.pace(tokio::time::sleep).await {
+        // Before anything is due: a client without work waits for no answer.
+        let Some(operation) = shared.plan.next(&mut rng, number) else { return };
         let home = number % shared.cluster.len();
         shared.statistics.outages_with(home).iter().for_each(|it| it.due(task, intended));
         if session.as_ref().is_none_or(|it| it.node != shared.cluster.seat(home)) {
             session = take_connection(&shared, home, &slot).await;
         }
         let Some(Connection { node, session: connected, opened }) = &mut session else { return };
-        let Some(operation) = shared.plan.next(&mut rng, number) else { return };
         shared.statistics.record_sent();
         let start = Instant::now();
         if *node != home {

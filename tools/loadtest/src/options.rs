@@ -139,12 +139,12 @@ pub struct Options {
     /// Threads of the load tester [default: one, or two from four cores on]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: Option<u16>,
-    /// Time to measure: seconds, or as 500ms, 5m or 1h
-    #[arg(long, help_heading = MEASUREMENT, short, default_value_t = 30.0, value_parser = units::seconds)]
-    duration: f64,
-    /// Time to run before the measurement
-    #[arg(long, help_heading = MEASUREMENT, default_value_t = 5.0, value_parser = units::seconds)]
-    warm_up: f64,
+    /// Time to measure: seconds, or as 500ms, 5m or 1h [default: 30]
+    #[arg(long, help_heading = MEASUREMENT, short, value_parser = units::seconds)]
+    duration: Option<f64>,
+    /// Time to run before the measurement [default: 5]
+    #[arg(long, help_heading = MEASUREMENT, value_parser = units::seconds)]
+    warm_up: Option<f64>,
     /// Make exactly so many requests over all clients, without a warm-up, instead of running for a time
     #[arg(long, help_heading = MEASUREMENT, value_name = "N", conflicts_with_all = ["duration", "warm_up"], value_parser = units::positive_count)]
     operations: Option<u64>,
@@ -160,12 +160,12 @@ pub struct Options {
     /// Tries of a request that fails with a SQLSTATE of class 40
     #[arg(long, help_heading = MEASUREMENT, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_tries: u32,
-    /// Time after which an answer counts as unknown
-    #[arg(long, help_heading = MEASUREMENT, default_value_t = 30.0, value_parser = units::seconds)]
-    timeout: f64,
-    /// Time with a request due and no answer that counts as an outage
-    #[arg(long, help_heading = MEASUREMENT, default_value_t = 0.25, value_parser = units::seconds)]
-    outage: f64,
+    /// Time after which an answer counts as unknown [default: 30]
+    #[arg(long, help_heading = MEASUREMENT, value_parser = units::seconds)]
+    timeout: Option<f64>,
+    /// Time with a request due and no answer that counts as an outage [default: 0.25; none for bulk-load]
+    #[arg(long, help_heading = MEASUREMENT, value_parser = units::seconds)]
+    outage: Option<f64>,
     /// Do not ask for CPU times, which would disturb a count of the server's instructions
     #[arg(long, hide = true)]
     no_cpu_time: bool,
@@ -209,13 +209,16 @@ impl Options {
             (!measures && asks_for_figures, "load and clean measure nothing: give rates, sweeps and reports to run"),
             (self.clients.len() > 1 && self.rate.len() > 1, "sweep over either --clients or --rate"),
             (is_search && self.steps().len() > 1, "--max-p99 takes one number of --clients, and at most one --rate"),
-            (is_search && (is_bulk || self.duration == 0.0), "--max-p99 needs a workload that runs for a --duration"),
+            (
+                is_search && (is_bulk || self.duration == Some(0.0)),
+                "--max-p99 needs a workload that runs for a --duration",
+            ),
             (
                 is_generator && (self.is_sweep() || !self.compare.is_empty()),
                 "generators do not wait for each other, so --generator takes no list, --repeat, --max-p99 or --compare",
             ),
             (
-                self.output.hdr_log.is_some() && self.duration >= HISTOGRAMS_S_MAX,
+                self.output.hdr_log.is_some() && self.duration.is_some_and(|seconds| seconds >= HISTOGRAMS_S_MAX),
                 "--hdr-log needs a --duration below 25h",
             ),
         ];
@@ -223,6 +226,20 @@ impl Options {
             Some((_, message)) => Err(message.to_string()),
             None => self.output.check(&self.scripts.paths()),
         }
+    }
+
+    /// The given flags that have no effect. Scripts for earlier releases may have them, so they are not refused.
+    pub fn without_effect(&self, phase: Phase, workload: Workload) -> Vec<&'static str> {
+        let (measures, is_bulk) = (matches!(phase, Phase::All | Phase::Run), workload == Workload::BulkLoad);
+        let is_timed = measures && !is_bulk;
+        let own = [
+            (self.duration.is_some() && !is_timed, "--duration"),
+            (self.warm_up.is_some() && !is_timed, "--warm-up"),
+            (self.timeout.is_some() && is_bulk, "--timeout"),
+            (self.outage.is_some() && !measures, "--outage"),
+        ];
+        let all = own.into_iter().chain(self.flags.without_effect(workload));
+        all.filter_map(|(applies, flag)| applies.then_some(flag)).collect()
     }
 
     /// At least one.
@@ -242,14 +259,14 @@ impl Options {
         let duration = |seconds: f64| Duration::from_secs_f64(seconds);
         driver::Options {
             clients: step.clients,
-            warm_up: if is_timed { duration(self.warm_up) } else { Duration::ZERO },
-            duration: is_timed.then(|| duration(self.duration)),
+            warm_up: if is_timed { duration(self.warm_up.unwrap_or(5.0)) } else { Duration::ZERO },
+            duration: is_timed.then(|| duration(self.duration.unwrap_or(30.0))),
             operations: self.operations,
             rate: step.rate,
             tries_max: self.max_tries,
-            timeout: if whole { Duration::from_secs(24 * 3600) } else { duration(self.timeout) },
-            // A COPY is one request, however long it takes.
-            outage: if whole { Duration::MAX } else { duration(self.outage) },
+            timeout: if whole { Duration::from_secs(24 * 3600) } else { duration(self.timeout.unwrap_or(30.0)) },
+            // A COPY is one request, so only the user can say how long is too long.
+            outage: self.outage.map_or(if whole { Duration::MAX } else { duration(0.25) }, duration),
             seed: self.flags.seed(),
             measures_cpu: !self.no_cpu_time,
         }
@@ -284,6 +301,22 @@ mod tests {
             "insert x --replication multi --write-quorum 0",
         ] {
             assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn flags_without_effect_are_named() {
+        for (phase, line, expected) in [
+            (Phase::All, "bulk-load x -d 1 --timeout 1 --outage 1 --copy-rows 5", "--duration --timeout"),
+            (Phase::Load, "ycsb-e x --warm-up 1 --outage 1 --scan-rows 5", "--warm-up --outage"),
+            (Phase::Run, "bank x -d 1 --scan-rows 5 --copy-rows 5", "--scan-rows --copy-rows"),
+            (Phase::Run, "scan-aggregate x --value-bytes 5 --distribution latest", "--value-bytes --distribution"),
+            (Phase::Run, "insert x --distribution latest", "--distribution"),
+            (Phase::Run, "insert x --distribution latest --read-ratio 0.5 --value-bytes 5", ""),
+        ] {
+            let cli = parse(line).expect("parses");
+            let workload = cli.subject.expect("a workload").workload;
+            assert_eq!(cli.options.without_effect(phase, workload).join(" "), expected, "{line}");
         }
     }
 

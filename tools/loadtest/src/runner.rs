@@ -46,6 +46,9 @@ impl<'a> Runner<'a> {
     ) -> Result<Runner<'a>, String> {
         let (workload, step) = (subject.workload, options.steps()[0]);
         options.check(phase, subject)?;
+        for flag in options.without_effect(phase, workload) {
+            progress::note(&format!("warning: {flag} has no effect in this command for {}", workload.name()));
+        }
         let (mut clusters, mut scripts) = (Vec::new(), Vec::new());
         for urls in [&subject.target, &options.compare].into_iter().filter(|urls| !urls.is_empty()) {
             clusters.push(Arc::new(Cluster::parse(urls, &options.node)?));

@@ -178,6 +178,13 @@ fn an_error_about_the_data_begins_no_outage() {
 }
 
 #[test]
+fn a_client_that_has_run_out_of_work_begins_no_outage() {
+    // More clients than requests, so that some end after the last answer.
+    let (outcomes, _) = run_with(Workload::BulkLoad, Fault::None, &Options { clients: 9, ..options(None, None) });
+    assert!(!outcomes.statistics.outages.is_out(outcomes.end + Duration::from_secs(60)));
+}
+
+#[test]
 fn corrupt_content_is_reported() {
     let (_, verification) = run(Workload::Insert, Fault::Corrupt(3));
     assert_eq!((verification.wrong, verification.passed()), (1, false), "{verification:?}");

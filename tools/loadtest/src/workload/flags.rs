@@ -44,9 +44,9 @@ pub struct Flags {
     /// Be one of several processes on the same data, each with its own keys: 2/4 is the second of four
     #[arg(long, value_name = "I/N", value_parser = generator)]
     generator: Option<(u32, u32)>,
-    /// Longest scan of ycsb-e, in rows
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    scan_rows: u32,
+    /// Longest scan of ycsb-e, in rows [default: 100]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    scan_rows: Option<u32>,
     /// Rows of one COPY of bulk-load [default: each client one COPY]
     #[arg(long, value_parser = positive_count)]
     copy_rows: Option<u64>,
@@ -85,6 +85,21 @@ impl Flags {
         }
     }
 
+    /// The flags that a workload may accept without using them, each with whether that is the case.
+    pub fn without_effect(&self, workload: Workload) -> [(bool, &'static str); 4] {
+        let chooses_rows = match workload {
+            Workload::BulkLoad | Workload::ScanAggregate => false,
+            Workload::Insert => self.read_ratio.is_some_and(|ratio| ratio > 0.0),
+            _ => true,
+        };
+        [
+            (self.scan_rows.is_some() && workload != Workload::YcsbE, "--scan-rows"),
+            (self.copy_rows.is_some() && workload != Workload::BulkLoad, "--copy-rows"),
+            (self.value_bytes.is_some() && !workload.tables().have_payloads(), "--value-bytes"),
+            (self.distribution.is_some() && !chooses_rows, "--distribution"),
+        ]
+    }
+
     /// The workload with its sizes. It leaves out the checks that depend on what a run may still learn from loaded data.
     pub fn plan(&self, workload: Workload, clients: usize) -> Result<Plan, String> {
         self.check(workload, clients)?;
@@ -94,7 +109,7 @@ impl Flags {
         let options = PlanOptions {
             rows,
             load_rows: self.copy_rows.unwrap_or(rows.div_ceil(all_clients)).min(rows),
-            scan_rows: self.scan_rows,
+            scan_rows: self.scan_rows.unwrap_or(100),
             content: Content { seed: self.seed, value_bytes },
             distribution: self.distribution,
         };
@@ -184,6 +199,8 @@ impl Flags {
             (self.value_bytes.is_some() && workload == Counter, "--value-bytes", "a counter has no payload"),
             (self.distribution.is_some() && matches!(workload, Tpcc | Script | Queue), "--distribution", own_rows),
             (self.generator.is_some() && workload == Queue, "--generator", "one tester must see every claim"),
+            (self.scan_rows.is_some() && workload == Queue, "--scan-rows", "that is for ycsb-e"),
+            (self.copy_rows.is_some() && workload == Queue, "--copy-rows", "that is for bulk-load"),
             (is_script && self.rows.is_some(), "--rows", own_tables),
             (is_script && self.copy_rows.is_some(), "--copy-rows", own_tables),
             (is_script && self.replication.mode.is_some(), "--replication", own_tables),
