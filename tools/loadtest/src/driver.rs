@@ -462,6 +462,7 @@ fn note(ledger: &Ledger, operation: &Operation, result: &Result<Answer, Failure>
             ids.iter().for_each(|id| ledger.note_update(*id, *version, start_ns, end_ns, outcome));
         }
         Operation::Claim => match result {
+            Ok(Answer::Rows(jobs)) if jobs.is_empty() => ledger.claims().empty += 1,
             Ok(Answer::Rows(jobs)) => ledger.claims().taken.extend(jobs.iter().map(|job| job.id)),
             _ => ledger.claims().unknown += u64::from(outcome == Outcome::Unknown),
         },

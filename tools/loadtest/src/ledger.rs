@@ -48,6 +48,8 @@ pub struct Increments {
 #[derive(Default)]
 pub struct Claims {
     pub taken: Vec<u64>,
+    /// Claims that were answered without a job.
+    pub empty: u64,
     /// Claims without an answer. Each may have taken one job.
     pub unknown: u64,
 }

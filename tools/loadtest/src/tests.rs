@@ -210,6 +210,7 @@ fn a_job_that_is_lost_or_taken_twice_is_reported() {
         (Fault::LoseWrite(40), "job 19 was claimed and is still in the queue"),
         (Fault::DoRefused(3), "job 1001 is there and was never acknowledged"),
         (Fault::DoRefused(4), "job 1 was acknowledged and is not there"),
+        (Fault::HideJobs, "none of 20 claims took a job, although the queue had some"),
         (Fault::Corrupt(3), "row 1001 version 0 holds something else than was written"),
     ] {
         let (_, found) = run_with(Workload::Queue, fault, &options);

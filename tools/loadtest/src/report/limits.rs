@@ -1,7 +1,11 @@
 //! Whether an open loop kept its rate, and what limited a run.
 
 use super::{Report, TargetReport, text::figure};
-use crate::{driver::Options, usage::SATURATED, workload::Tables};
+use crate::{
+    driver::Options,
+    usage::SATURATED,
+    workload::{Tables, Workload},
+};
 use serde::{Deserialize, Serialize};
 
 /// A run may end this far behind its schedule: a share of its time, and at least what timers and the scheduler account for.
@@ -57,6 +61,11 @@ pub fn notes(target: &TargetReport, report: &Report) -> Vec<String> {
         notes.extend(server_limit(target));
     }
     notes.extend(idle_cores(target, report));
+    // Every other request to a queue has one row.
+    let empty = target.operations.saturating_sub(target.rows);
+    if report.workload == Workload::Queue && empty * 100 > target.operations {
+        notes.push(format!("{empty} of {} operations were claims that found no job: raise --rows", target.operations));
+    }
     if let Some(rate) = report.rate.filter(|_| target.schedule.rate_missed && target.operations > 0) {
         let service_ms: f64 = target.latencies.iter().map(|it| it.service.mean * it.count as f64).sum();
         let mean_ms = service_ms / target.operations as f64;

@@ -167,6 +167,14 @@ fn only_replication_that_is_known_to_differ_is_a_difference() {
 }
 
 #[test]
+fn claims_that_found_no_job_get_a_note() {
+    let queue = Report { workload: Workload::Queue, ..report("", reads(1000, 1)) };
+    let notes = |rows: u64| limits::notes(&TargetReport { rows, ..reads(1000, 1) }, &queue).concat();
+    assert!(notes(700).contains("300 of 1000 operations were claims that found no job"));
+    assert_eq!(notes(999), "");
+}
+
+#[test]
 fn a_report_says_where_embedded_clients_ran() {
     let notes = |flags: &str, client_cores: usize| {
         let mut target = TargetReport { target: "embedded:node".into(), client_cores, ..reads(10, 1) };

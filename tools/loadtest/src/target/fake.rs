@@ -30,6 +30,8 @@ pub enum Fault {
     Corrupt(u64),
     /// Withdraws at the n-th transfer and does not deposit.
     HalfTransfer(u64),
+    /// Finds no job for any claim.
+    HideJobs,
 }
 
 #[derive(Default)]
@@ -129,6 +131,7 @@ impl Fake {
             Operation::ReadBatch { ids } => {
                 Answer::Rows(ids.iter().filter_map(|id| state.rows.get_key_value(id)).map(row).collect())
             }
+            Operation::Claim if self.fault == Fault::HideJobs => Answer::Rows(Vec::new()),
             Operation::Sum => Answer::Sum(state.accounts.values().sum()),
             Operation::Accounts { from, rows } => {
                 let accounts = state.accounts.range(from..).take(*rows as usize);

@@ -33,6 +33,10 @@ pub(super) async fn verify(
         Some(jobs) => jobs.keys().copied().collect(),
         None => plan.own.clone().collect(),
     };
+    // One claim may rightly find every job locked or gone, but only because others have taken them.
+    if claims.empty > 0 && claims.taken.is_empty() && claims.unknown == 0 && !before.is_empty() {
+        found.wrong(format!("none of {} claims took a job, although the queue had some", claims.empty));
+    }
     let mut unknown_claims = claims.unknown;
     for (id, outcome) in before.into_iter().map(|id| (id, Outcome::Acknowledged)).chain(ledger.inserted()) {
         let mut is_accounted_for = seen.remove(&id);
