@@ -73,7 +73,11 @@ impl Progress {
         if interval.rows_per_s > interval.operations_per_s * 1.5 {
             line.push_str(&format!(" ({:.0} rows/s)", interval.rows_per_s));
         }
-        line.push_str(&format!("   p50 {:.2} ms   p99 {:.2} ms", interval.p50_ms, interval.p99_ms));
+        if interval.operations_per_s > 0.0 {
+            // A shard-local call takes microseconds.
+            let digits: usize = if interval.p50_ms < 0.1 { 4 } else { 2 };
+            line.push_str(&format!("   p50 {:.digits$} ms   p99 {:.digits$} ms", interval.p50_ms, interval.p99_ms));
+        }
         let counts =
             [("failed", &statistics.failed), ("unknown", &statistics.unknown), ("retries", &statistics.retries)];
         for (name, count) in counts {

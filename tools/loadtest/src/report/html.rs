@@ -65,14 +65,16 @@ pub fn render(report: &Report) -> String {
     if report.targets.len() > 1 {
         page.push_str(&legend(report.targets.iter().map(|target| target.target.as_str())));
     }
-    page.push_str(&plot("Throughput", "operations/s", report, |interval| interval.operations_per_s));
+    page.push_str(&plot("Throughput", "operations/s", report, |interval| Some(interval.operations_per_s)));
     for target in &report.targets {
-        page.push_str(&outages(target));
+        page.push_str(&outages(target, report.duration_s));
     }
-    page.push_str(&plot("Median response latency", "ms", report, |interval| interval.p50_ms));
-    page.push_str(&plot("99th percentile of response latency", "ms", report, |interval| interval.p99_ms));
+    // An interval without an answer has no latency. A zero would show an outage as the fastest time of the run.
+    let measured = |ms: f64| (ms > 0.0).then_some(ms);
+    page.push_str(&plot("Median response latency", "ms", report, |interval| measured(interval.p50_ms)));
+    page.push_str(&plot("99th percentile of response latency", "ms", report, |interval| measured(interval.p99_ms)));
     if report.targets.iter().any(|target| target.failed + target.retries > 0) {
-        page.push_str(&plot("Errors and retries", "per interval", report, |i| (i.errors + i.retries) as f64));
+        page.push_str(&plot("Errors and retries", "per interval", report, |i| Some((i.errors + i.retries) as f64)));
     }
     page.push_str(&curve::of_intervals(&report.targets));
     for target in &report.targets {
@@ -89,8 +91,8 @@ pub fn render(report: &Report) -> String {
 }
 
 /// A bar for each node, broken where it answered no client; nothing if there was no outage.
-fn outages(target: &TargetReport) -> String {
-    const ROW: f64 = 22.0;
+fn outages(target: &TargetReport, duration_s: Option<f64>) -> String {
+    const ROW: f64 = 32.0;
     let mut rows: Vec<(&str, &Unavailability)> =
         target.nodes.iter().map(|node| (node.node.as_str(), &node.unavailable)).collect();
     if rows.iter().all(|(_, out)| out.count == 0) {
@@ -103,14 +105,15 @@ fn outages(target: &TargetReport) -> String {
     let height = ROW * (rows.len() + 1) as f64;
     let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"Outages\">");
     for (number, (name, out)) in rows.iter().enumerate() {
-        let y = ROW * number as f64;
+        let y = ROW * number as f64 + 16.0;
         let bar = |from: f64, to: f64, colour: &str| {
             let (from, width) = (x(from), x(to) - x(from));
             format!("<rect x=\"{from:.1}\" y=\"{y}\" width=\"{width:.1}\" height=\"9\" fill=\"{colour}\"/>")
         };
-        svg.push_str(&bar(low, high, "#16a34a"));
+        // The wait for the last answers is not known to be free of outages.
+        svg.push_str(&bar(low, duration_s.unwrap_or(high), "#16a34a"));
         out.windows.iter().for_each(|window| svg.push_str(&bar(window.from_s, window.to_s, "#dc2626")));
-        let _ = write!(svg, "<text x=\"{LEFT}\" y=\"{}\" font-size=\"9\">{}</text>", y + 20.0, escape(name));
+        let _ = write!(svg, "<text x=\"{LEFT}\" y=\"{}\" font-size=\"9\">{}</text>", y - 4.0, escape(name));
     }
     for at in times(low, high) {
         let _ = write!(
@@ -129,12 +132,13 @@ struct Line<'a> {
     points: Vec<(f64, f64)>,
 }
 
-fn plot(title: &str, unit: &str, report: &Report, value: impl Fn(&Interval) -> f64) -> String {
-    let line =
-        |target: &'_ TargetReport| -> Vec<(f64, f64)> { target.series.iter().map(|i| (i.at_s, value(i))).collect() };
+fn plot(title: &str, unit: &str, report: &Report, value: impl Fn(&Interval) -> Option<f64>) -> String {
+    let line = |target: &'_ TargetReport| -> Vec<(f64, f64)> {
+        target.series.iter().filter_map(|i| value(i).map(|y| (i.at_s, y))).collect()
+    };
     let lines: Vec<Line> =
         report.targets.iter().map(|target| Line { name: &target.target, points: line(target) }).collect();
-    let xs = || lines.iter().flat_map(|line| line.points.iter().map(|(x, _)| *x));
+    let xs = || report.targets.iter().flat_map(|target| target.series.iter().map(|interval| interval.at_s));
     let (low, high) = (xs().fold(0.0, f64::min), xs().fold(1e-3, f64::max));
     let top = nice(lines.iter().flat_map(|line| line.points.iter().map(|(_, y)| *y)).fold(0.0, f64::max));
     let x = |at: f64| LEFT + (at - low) / (high - low) * (WIDTH - LEFT);

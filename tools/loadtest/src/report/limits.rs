@@ -79,9 +79,10 @@ pub fn notes(target: &TargetReport, report: &Report) -> Vec<String> {
     notes
 }
 
-/// A client on a core of an embedded node uses only the rows of that core.
+/// A client on a core of an embedded node uses only the rows of that core, except in a bulk load.
 fn idle_cores(target: &TargetReport, report: &Report) -> Option<String> {
-    if !target.target.starts_with("embedded:") || report.workload.tables() != Tables::Rows {
+    let is_local = report.workload.tables() == Tables::Rows && report.workload != Workload::BulkLoad;
+    if !target.target.starts_with("embedded:") || !is_local {
         return None;
     }
     let used = target.client_cores;

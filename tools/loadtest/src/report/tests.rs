@@ -175,6 +175,16 @@ fn claims_that_found_no_job_get_a_note() {
 }
 
 #[test]
+fn an_interval_without_an_answer_has_a_throughput_and_no_latency() {
+    let answered = Interval { at_s: 5.0, operations_per_s: 1.0, p50_ms: 2.0, p99_ms: 3.0, ..Interval::default() };
+    let series = vec![answered, Interval { at_s: 10.0, ..Interval::default() }];
+    let page = report("", TargetReport { series, ..reads(5, 2) }).html();
+    for points in ["[[5.0,1.0],[10.0,0.0]]", "[[5.0,2.0]]", "[[5.0,3.0]]"] {
+        assert!(page.contains(points), "{points}");
+    }
+}
+
+#[test]
 fn a_report_says_where_embedded_clients_ran() {
     let notes = |flags: &str, client_cores: usize| {
         let mut target = TargetReport { target: "embedded:node".into(), client_cores, ..reads(10, 1) };
@@ -185,4 +195,6 @@ fn a_report_says_where_embedded_clients_ran() {
     assert!(notes("-c 1", 1).contains("1 of 2 cores had a client: raise --clients"));
     assert!(notes("-c 4", 1).contains("1 of 2 cores had a client: raise --rows"));
     assert!(!notes("-c 4", 2).contains("client"));
+    let bulk = Report { workload: Workload::BulkLoad, ..report("-c 1", reads(10, 1)) };
+    assert!(limits::notes(&TargetReport { target: "embedded:node".into(), ..reads(10, 1) }, &bulk).is_empty());
 }
