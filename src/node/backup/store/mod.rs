@@ -168,9 +168,7 @@ impl Store {
     /// Deletes many objects, several at once. Fails with 57014 if the command is asked to stop meanwhile.
     pub fn delete_all(&self, names: &[String]) -> Result<()> {
         for batch in names.chunks(IN_FLIGHT) {
-            if shutdown::is_requested() {
-                return Err(Error::new(SqlState::QUERY_CANCELED, "the command is stopping"));
-            }
+            check_not_stopping()?;
             in_parallel(batch.to_vec(), |name| self.delete(&name)).into_iter().collect::<Result<()>>()?;
         }
         Ok(())
@@ -185,6 +183,14 @@ impl Store {
     pub fn name_of_hash(&self, sha256: &str) -> String {
         self.key.as_ref().map_or_else(|| sha256.to_owned(), |key| key.keyed_hash(sha256))
     }
+}
+
+/// Fails with 57014 if the command was asked to stop.
+pub fn check_not_stopping() -> Result<()> {
+    if shutdown::is_requested() {
+        return Err(Error::new(SqlState::QUERY_CANCELED, "the command is stopping"));
+    }
+    Ok(())
 }
 
 /// Whether a name is like `backup-20261218-045012-01-3f9a1c22d4e5b607`: a time, a number within that second, and a random id.

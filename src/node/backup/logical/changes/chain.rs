@@ -73,8 +73,8 @@ impl Chain {
     }
 
     /// Adds a chain. It is stored before its slot is created, so that a kill leaves no slot that nothing names.
-    pub fn create(store: &Store) -> Result<()> {
-        let number = Chain::all(store)?.first().map_or(1, |last| last.number + 1);
+    pub fn create(store: &Store, last: Option<&Chain>) -> Result<()> {
+        let number = last.map_or(1, |last| last.number + 1);
         let name = Chain { store: store.clone(), number, id: random_id()? }.name_of(HEAD);
         file::write(store, &Header { name, format: FORMAT, ..Header::default() }, &[])
     }

@@ -144,12 +144,13 @@ impl<'a> Follower<'a> {
 
     fn connect(&mut self) -> Result<Link> {
         // A second command may have met the gap first, and begun the next chain.
-        let newest = self.newest_slot()?;
-        if newest.is_none() || self.has_gap && newest == self.slot {
-            Chain::create(self.store)?;
+        let mut chains = Chain::all(self.store)?;
+        if chains.is_empty() || self.has_gap && chains.first().map(Chain::slot) == self.slot {
+            Chain::create(self.store, chains.first())?;
+            // Of two commands that have both created a chain, both take the same.
+            chains = Chain::all(self.store)?;
         }
-        // Of two commands that have both created a chain, both take the same.
-        let mut chains = Chain::all(self.store)?.into_iter();
+        let mut chains = chains.into_iter();
         let chain =
             chains.next().ok_or_else(|| Error::corrupt("the location does not list a file that was written"))?;
         (self.slot, self.has_gap) = (Some(chain.slot()), false);

@@ -9,7 +9,11 @@ use crate::{
     base::{sqlstate::SqlState, system_time::show},
     env::{shutdown, threads::in_parallel, wall_seconds},
     error::{Error, Result},
-    node::backup::{logical::Post, make::check_place, store::Store},
+    node::backup::{
+        logical::Post,
+        make::check_place,
+        store::{Store, check_not_stopping},
+    },
 };
 use serde_json::Value;
 use std::{
@@ -136,8 +140,8 @@ impl Loops<'_> {
 
     fn make_full_backup(&self, slot: &str) -> Result<()> {
         (self.save_all)(&|path, body| {
-            if shutdown::is_requested() && !path.starts_with("/backup/end") {
-                return Err(Error::new(SqlState::QUERY_CANCELED, "the command is stopping"));
+            if !path.starts_with("/backup/end") {
+                check_not_stopping()?;
             }
             let answer = (self.post)(path, body)?;
             // A backup that begins again after a restart of the node could otherwise save an empty cluster, and apply `--keep`.
