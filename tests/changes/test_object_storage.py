@@ -182,12 +182,12 @@ def keep_with_short_pages(place: Place) -> None:
 
 
 @contextmanager
-def held_before_manifest(place: Place) -> Iterator[Process]:
-    """A backup that has all its chunks, and whose manifest arrives after the block, unless it is killed."""
+def held_before(place: Place, part: str) -> Iterator[Process]:
+    """A backup whose first object with `part` in its key arrives after the block, unless it is killed."""
     arrived, released = threading.Event(), threading.Event()
 
     def hold(request: Request) -> Reply | None:
-        if request.kind == "PUT" and "/backup-" in request.key and not arrived.is_set():
+        if request.kind == "PUT" and part in request.key and not arrived.is_set():
             arrived.set()
             released.wait()
             if not process.is_running():
@@ -197,7 +197,7 @@ def held_before_manifest(place: Place) -> Iterator[Process]:
     place.proxy.answer = hold
     flags = ["--http-port", str(place.node.http_port), "--s3-timeout", "600"]
     process = place.servers.spawn("held", [place.servers.binary, "backup", place.url, *flags], place.env)
-    process.wait_for("its manifest", arrived.is_set)
+    process.wait_for(part, arrived.is_set)
     yield process
     released.set()
 
@@ -210,7 +210,7 @@ def concurrent_backups(place: Place) -> None:
     place.backup()
     for seems_dead in [False, True]:
         needed = set(place.keys("data/"))
-        with held_before_manifest(place) as held:
+        with held_before(place, "/backup-") as held:
             if seems_dead:
                 expire_heartbeat()
             place.change_all()
@@ -220,7 +220,7 @@ def concurrent_backups(place: Place) -> None:
         assert place.scrub().count("nothing is damaged") == 2
 
     place.change_all()
-    with held_before_manifest(place) as held:
+    with held_before(place, "/backup-") as held:
         held.kill()
     expire_heartbeat()
     assert counts(place.backup("--keep", 1))[0] <= 1
@@ -345,6 +345,15 @@ def follow(place: Place) -> None:
     stop(follower)
     assert not set(keys) & set(place.keys("changes/"))
     assert backup.restore().sql("SELECT id FROM t ORDER BY 1") == [(2,), (9,)]
+
+    # A later backup with --keep overtakes one that has written its marker, and one that has only its snapshot.
+    for part in ["/backup-", "/running/"]:
+        with held_before(place, part) as held:
+            node.sql("UPDATE t SET v = v + 1")
+            stop(backup.follow(node))
+            place.backup("--keep", 1)
+        assert held.wait() == 0, held.output()
+        place.scrub()
 
 
 def bucket(servers: Servers) -> None:

@@ -83,13 +83,15 @@ pub fn make_in(
     }
     let (mut lock, mut attempts) = (None, 0);
     let ((mut made, saved), is_whole) = loop {
+        let earlier = Saved::names(store)?;
         // Before anything is created: the node may refuse.
         let begun: Begun = ask(post, &begin).map_err(explain_old_node)?;
         let end = format!("/backup/end?backup={}", begun.backup);
         let is_whole = begun.skipped.as_ref().is_none_or(Vec::is_empty);
         let locked = if lock.is_some() { Ok(()) } else { create_place(store).map(|held| lock = held) };
-        let copied =
-            locked.and_then(|()| check_honoured(options, &begun)).and_then(|()| copy(store, begun, post, &mut watch));
+        let copied = locked
+            .and_then(|()| check_honoured(options, &begun))
+            .and_then(|()| copy(store, begun, &earlier, post, &mut watch));
         // If this is lost, the node releases the snapshot by itself.
         let _ = post(&format!("{end}&stored={}", copied.is_ok() && is_whole), &[]);
         attempts += 1;
@@ -142,19 +144,26 @@ fn ask<T: DeserializeOwned>(post: Post<'_>, path: &str) -> Result<T> {
     serde_json::from_value(retry(|| post(path, &[]))?).map_err(invalid_response)
 }
 
-fn copy(store: &Store, begun: Begun, post: Post<'_>, watch: &mut Watch) -> Result<(Made, Saved)> {
+/// `earlier` are the backups that were complete before the snapshot was taken.
+fn copy(store: &Store, begun: Begun, earlier: &[String], post: Post<'_>, watch: &mut Watch) -> Result<(Made, Saved)> {
     let Begun { backup, format, timestamp, taken_at, as_of, catalog, parts, skipped, anchor, .. } = begun;
     if as_of.is_some() {
         check_none_later(store, taken_at)?;
     }
     Manifest::check_format(format, &store.path(""))?;
-    // Nothing tells the size in advance, but the last backup's is a good guess.
-    let expected_bytes =
-        Saved::names(store)?.first().and_then(|last| Manifest::read(store, last).ok()).map_or(0, |last| last.bytes());
     let mut draft = match store.is_shared() {
         true => Draft::new(Shared::begin(store, taken_at)?),
         false => Draft::new(Linked::begin(store, taken_at)?),
     };
+    // Only from here on does the marker or the lock keep another `--keep` from deleting the changes after the snapshot.
+    let complete = Saved::names(store)?;
+    if anchor.is_some() && complete.iter().any(|name| !earlier.contains(name)) {
+        return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, "another backup has ended while this one was starting")
+            .with_hint("Run the backup again."));
+    }
+    // Nothing tells the size in advance, but the last backup's is a good guess.
+    let expected_bytes =
+        complete.first().and_then(|last| Manifest::read(store, last).ok()).map_or(0, |last| last.bytes());
     let mut parts = Vec::from_iter(parts.into_iter().map(|part| StoredPart { part, chunks: Vec::new() }));
 
     let mut progress = Progress { done_bytes: 0, all_bytes: expected_bytes };

@@ -69,6 +69,11 @@ fn begun(store: &Store) -> Result<Vec<String>> {
     Ok(store.list(RUNNING)?.into_iter().filter(|id| has_shape(id, &[16])).collect())
 }
 
+/// Whether a backup that is not complete may still become so. The linked layout has a lock instead.
+pub(super) fn has_running_backup(store: &Store) -> Result<bool> {
+    Ok(store.is_shared() && !begun(store)?.is_empty())
+}
+
 fn stored_chunks(store: &Store) -> Result<impl Iterator<Item = String>> {
     Ok(store.list(DATA)?.into_iter().filter(|name| has_shape(name, &[16, 64])))
 }

@@ -12,7 +12,7 @@ use crate::{
     error::{Error, Result},
     node::{
         backup::{
-            logical::Saved,
+            logical::{Saved, shared::has_running_backup},
             store::{CHANGES, Store, damaged, missing, random_id},
         },
         folder::FORMAT,
@@ -136,7 +136,7 @@ pub fn is_followed(store: &Store) -> Result<bool> {
     Ok(!Chain::all(store)?.is_empty())
 }
 
-/// Deletes the change files that no full backup is older than.
+/// Deletes the change files that no full backup is older than, unless a backup is running.
 pub fn prune(store: &Store) -> Result<()> {
     let chains = Chain::all(store)?;
     if chains.is_empty() {
@@ -144,6 +144,10 @@ pub fn prune(store: &Store) -> Result<()> {
     }
     // A backup that cannot be read now may need any of them.
     let Ok(bases) = Base::all(store)?.collect::<Result<Vec<Base>>>() else { return Ok(()) };
+    // A running backup may be older than all of these, and it writes its manifest before it deletes its marker.
+    if has_running_backup(store)? || !Saved::names(store)?.iter().eq(bases.iter().map(|base| &base.name)) {
+        return Ok(());
+    }
     for (place, chain) in chains.iter().enumerate() {
         let start = chain.start(&bases);
         // The first full backup of the newest chain may be running.
