@@ -6,6 +6,7 @@ use super::{
     manifest::Manifest,
 };
 use crate::{
+    base::{limits::LOG_RECORD_BYTES_MAX, sqlstate::SqlState},
     env::threads::in_parallel,
     error::{Error, Result},
 };
@@ -48,6 +49,12 @@ impl Draft {
 
     /// Adds a chunk, which may be stored later.
     pub fn add(&mut self, rows: Vec<u8>, count: u32) -> Result<Chunk> {
+        // A restore would refuse the manifest. The cutter bounds the chunks of tables, but the catalog is not cut.
+        if rows.len() > LOG_RECORD_BYTES_MAX {
+            let message = format!("a chunk of the backup would be larger than {} MiB", LOG_RECORD_BYTES_MAX >> 20);
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                .with_hint("The catalog must fit in one chunk. Use `distdb dump` instead."));
+        }
         let chunk = Chunk::of(&rows, count);
         if !self.writers.contains_key(&chunk.sha256) && self.waiting.iter().all(|(other, _)| *other != chunk) {
             self.waiting.push((chunk.clone(), rows));
@@ -79,5 +86,25 @@ impl Draft {
             chunk.writer = self.writers.get(&chunk.sha256).cloned().flatten();
         }
         Ok((self.layout.publish(manifest)?, Made { tables: manifest.tables(), rows: manifest.rows(), ..self.made }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::backup::{
+        logical::linked::Linked,
+        store::{OBJECT_BYTES_MAX, Store},
+    };
+
+    #[test]
+    fn what_is_too_large_to_read_back_is_not_written() {
+        let place = tempfile::tempdir().unwrap();
+        let store = Store::directory(place.path());
+        let object = store.put("large", &vec![0; OBJECT_BYTES_MAX as usize + 1]);
+        assert_eq!(object.unwrap_err().state(), SqlState::PROGRAM_LIMIT_EXCEEDED);
+        assert!(store.list("").unwrap().is_empty());
+        let chunk = Draft::new(Linked::begin(&store, 0).unwrap()).add(vec![0; LOG_RECORD_BYTES_MAX + 1], 1);
+        assert_eq!(chunk.unwrap_err().state(), SqlState::PROGRAM_LIMIT_EXCEEDED);
     }
 }
