@@ -9,7 +9,9 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from email.utils import formatdate
+from html import escape
 from pathlib import Path
+from urllib.parse import quote_plus
 
 from object_storage import ACCESS_KEY, BUCKET, SECRET_KEY, Proxy, Reply, Request, Weed, error
 from servers import HOST, PATIENCE_SECONDS, Node, Process, Servers, main
@@ -156,6 +158,26 @@ def damage(place: Place) -> None:
     target.kill()
 
 
+def list_like_amazon(request: Request) -> Reply:
+    """An empty page, and then pages of two keys, which are encoded as in a form and have elements that SeaweedFS omits."""
+    if request.kind != "LIST":
+        return request.forward()
+    assert request.query.pop("encoding-type") == "url"
+    first, token = "1/+&=", request.query.get("continuation-token")
+    if token is None:
+        page = f"<IsTruncated>true</IsTruncated><NextContinuationToken>{escape(first)}</NextContinuationToken>"
+    else:
+        if token == first:
+            del request.query["continuation-token"]
+        page = request.sign_again({"max-keys": "2"}).body.decode().split("<ListBucketResult")[1].split(">", 1)[1]
+        page = re.sub("(<Key>|<Prefix>)([^<]*)", lambda it: it[1] + quote_plus(it[2], "/"), page)
+        more = "<ChecksumAlgorithm>CRC64NVME</ChecksumAlgorithm>"
+        more += "<RestoreStatus><IsRestoreInProgress>false</IsRestoreInProgress></RestoreStatus>"
+        page = page.replace("</Key>", f"</Key>{more}").replace("</ListBucketResult>", "<EncodingType>url</EncodingType>")
+    root = '<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">'
+    return Reply(200, f'<?xml version="1.0" encoding="UTF-8"?>\n{root}{page}</ListBucketResult>'.encode())
+
+
 def keep_with_short_pages(place: Place) -> None:
     strangers = [place.prefix + name for name in ["notes", "backup-mine", "data/mine", "running/mine"]]
     others = [Place(place.servers, place.node, place.proxy, place.prefix[:-1] + end) for end in ["2", "/inner"]]
@@ -163,7 +185,7 @@ def keep_with_short_pages(place: Place) -> None:
         place.weed.put(key, b"mine")
     for other in others:
         other.backup()
-    place.proxy.answer = lambda it: it.sign_again({"max-keys": "2"}) if it.kind == "LIST" else it.forward()
+    place.proxy.answer = list_like_amazon
     for number in range(3):
         place.change_all()
         assert ("removed" in place.backup("--keep", 2)) == (number == 2)
@@ -243,6 +265,8 @@ def passing_faults(place: Place) -> None:
     common += [lambda _: error(200, "InternalError")]
     faults = {kind: list(common) for kind in ["GET", "PUT", "LIST", "DELETE"]}
     faults["PUT"] += [alter_upload, lambda _: error(400, "RequestTimeout"), lambda _: error(500, "InternalError")]
+    faults["PUT"] += [lambda _: error(409, "OperationAborted"), lambda _: error(409, "ConditionalRequestConflict")]
+    faults["DELETE"] += [lambda _: error(307, "TemporaryRedirect"), lambda _: error(400, "ThrottlingException")]
     faults["GET"] += [lambda _: Reply(502, b"<html>"), lambda _: Reply(429)]
     faults["LIST"] += [lambda it: Reply(200, it.forward().body.split(b"<Contents>")[0][:-1])]
     lock, hit = threading.Lock(), set[tuple[str, str]]()
@@ -279,19 +303,26 @@ def lasting_faults(place: Place) -> None:
     says(place.run("scrub", "--data-dir", "s3://absent/x", fails=True), "NoSuchBucket")
     for url in ["s3://", "s3://backups/a/../b", "s3://backups/a//b", f"s3://id:{KEY}@backups", "ftp://backups/a"]:
         says(place.run("backup", url, "--http-port", place.node.http_port, fails=True), "s3://BUCKET/PREFIX")
+    says(place.run("scrub", "--data-dir", f"s3://{BUCKET}/{'ü' * 384}", fails=True), "fewer than 768 bytes")
 
     def silence(_: Request) -> None:
         ended.wait()
 
     endless = b"""<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><IsTruncated>true</IsTruncated>
         <NextContinuationToken>same</NextContinuationToken></ListBucketResult>"""
+    no_token = endless.replace(b"<NextContinuationToken>same</NextContinuationToken>", b"")
     cases: list[tuple[Callable[[Request], Reply | None], int, str]] = [
         (lambda _: error(503, "SlowDown"), 3, "attempt 3"),
         (lambda _: error(301, "PermanentRedirect", "", {"x-amz-bucket-region": "eu-west-3"}), 1, "region, eu-west-3"),
         (lambda _: Reply(307, b"", {"Location": f"{proxy.url}/elsewhere"}), 1, "Redirects are not followed"),
         (lambda it: error(400, "ExpiredToken", f"{it.target} of {ACCESS_KEY} with {TOKEN}"), 1, "AWS_SESSION_TOKEN"),
+        (lambda _: error(307, "TemporaryRedirect"), 3, "Redirects are not followed"),
+        (lambda _: error(400, "TokenRefreshRequired"), 1, "Renew the temporary credentials"),
+        (lambda _: error(403, "AccessDenied"), 1, "Without s3:ListBucket"),
+        (lambda _: error(403, "InvalidObjectState"), 1, "is archived"),
         (lambda _: Reply(404, b"<html>"), 1, "HTTP 404"),
         (lambda it: Reply(200, endless) if it.kind == "LIST" else error(404, "NoSuchKey"), 3, "does not end"),
+        (lambda it: Reply(200, no_token) if it.kind == "LIST" else error(404, "NoSuchKey"), 4, "not a list"),
     ]
     for proxy.answer, requests, words in cases:
         proxy.requests.clear()

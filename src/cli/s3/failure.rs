@@ -4,7 +4,18 @@ use super::Settings;
 use crate::{Error, base::sqlstate::SqlState};
 
 /// Codes that ask for another attempt although their status is below 500.
-const PASSING_CODES: [&str; 4] = ["RequestTimeout", "OperationAborted", "IncompleteBody", "SlowDown"];
+const PASSING_CODES: [&str; 10] = [
+    "ConditionalRequestConflict",
+    "IncompleteBody",
+    "OperationAborted",
+    "PriorRequestNotComplete",
+    "RequestTimeout",
+    "RequestTimeoutException",
+    "SlowDown",
+    "TemporaryRedirect",
+    "Throttling",
+    "ThrottlingException",
+];
 const SHOWN_CHARACTERS_MAX: usize = 300;
 
 pub(super) enum Failure {
@@ -47,10 +58,15 @@ impl Refusal {
                 (SqlState::IO_ERROR, "The object is archived. Bring it back to a storage class that can be read.")
             }
             (_, "RequestTimeTooSkewed") => (SqlState::IO_ERROR, "Correct this machine's clock."),
-            (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken") => (
+            (_, "ExpiredToken" | "TokenRefreshRequired") => (
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                "Renew the temporary credentials with their AWS_SESSION_TOKEN, and run the command again.",
+            ),
+            (401 | 403, _) | (_, "InvalidToken") => (
                 SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
                 "Check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN. A restore needs s3:ListBucket and \
-                 s3:GetObject, and a backup also s3:PutObject and s3:DeleteObject.",
+                 s3:GetObject, and a backup also s3:PutObject and s3:DeleteObject. Without s3:ListBucket, a missing \
+                 object gives this error too. SSE-KMS needs kms:GenerateDataKey and kms:Decrypt.",
             ),
             (300..=399, _) => (
                 SqlState::IO_ERROR,
@@ -89,7 +105,7 @@ impl Failure {
         }
     }
 
-    /// A failure that may pass has the state 08006.
+    /// An outage has the state 08006.
     pub fn explain(&self, doing: &str, attempts: u32, settings: &Settings) -> Error {
         let shown = |text: &str| without_secrets(text, settings);
         let again = (SqlState::CONNECTION_FAILURE, "Check the endpoint and the network, and run the command again.");
@@ -99,7 +115,7 @@ impl Failure {
             Failure::Tls(why) => (shown(why), (SqlState::IO_ERROR, trust)),
             Failure::Refused(it) => (
                 format!("HTTP {} {}: {}", it.status, shown(&it.code), shown(&it.message)),
-                if self.may_pass() && !it.was_skewed { again } else { it.advice() },
+                if self.may_pass() && !it.was_skewed && it.status != 307 { again } else { it.advice() },
             ),
         };
         let error = Error::new(state, format!("{doing}: {}", why.trim_end_matches([' ', ':'])))

@@ -39,11 +39,15 @@ impl Settings {
         let (name, prefix) = place.split_once('/').unwrap_or_default();
         // HTTP clients and servers rewrite such paths.
         let is_rewritten = prefix.split_terminator('/').any(|segment| ["", ".", ".."].contains(&segment));
-        let is_odd = prefix.len() > PREFIX_BYTES_MAX || prefix.contains(|it: char| it == '?' || it.is_control());
+        let is_odd = prefix.contains(|it: char| it == '?' || it.is_control());
         if !is_word(name) || is_rewritten || is_odd {
             let hint =
                 "Write s3://BUCKET/PREFIX, without credentials, parameters, or segments that are empty, `.` or `..`.";
             return Err(invalid("the s3:// URL is not valid", hint));
+        }
+        if prefix.len() > PREFIX_BYTES_MAX {
+            let hint = format!("Use fewer than {PREFIX_BYTES_MAX} bytes. S3 limits a whole key to 1,024.");
+            return Err(invalid("the prefix of the s3:// URL is too long", &hint));
         }
         let attempts =
             variable("AWS_MAX_ATTEMPTS").map_or(Some(ATTEMPTS), |text| text.parse().ok().filter(|it| *it > 0));
@@ -99,7 +103,12 @@ fn bucket(name: &str, variable: Variables<'_>) -> Result<Bucket> {
             if variable(name).is_some_and(|it| it.eq_ignore_ascii_case("true")) { text } else { "" }
         };
         let (fips, dual) = (part("AWS_USE_FIPS_ENDPOINT", "-fips"), part("AWS_USE_DUALSTACK_ENDPOINT", ".dualstack"));
-        format!("https://s3{fips}{dual}.{region}.amazonaws.com{}", if region.starts_with("cn-") { ".cn" } else { "" })
+        let domain = match region.split('-').next() {
+            Some("cn") => "com.cn",
+            Some("eusc") => "eu",
+            _ => "com",
+        };
+        format!("https://s3{fips}{dual}.{region}.amazonaws.{domain}")
     });
     let url = endpoint.parse().ok().filter(|_| !endpoint.contains(['@', '?', '#']));
     url.and_then(|url| Bucket::new(url, style, name.to_owned(), region).ok()).ok_or_else(|| {
@@ -108,4 +117,26 @@ fn bucket(name: &str, variable: Variables<'_>) -> Result<Bucket> {
             "Write https://HOST[:PORT] or http://HOST[:PORT], without credentials.",
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_endpoint_follows_from_the_bucket_and_the_region() {
+        for (place, region, endpoint) in [
+            ("acme/db", "eu-west-3", "https://acme.s3.eu-west-3.amazonaws.com/"),
+            ("acme.org/db", "eu-west-3", "https://s3.eu-west-3.amazonaws.com/acme.org/"),
+            ("acme", "cn-north-1", "https://acme.s3.cn-north-1.amazonaws.com.cn/"),
+            ("acme", "eusc-de-east-1", "https://acme.s3.eusc-de-east-1.amazonaws.eu/"),
+        ] {
+            let variable = |name: &str| match name {
+                "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("key".to_owned()),
+                "AWS_REGION" => Some(region.to_owned()),
+                _ => None,
+            };
+            assert_eq!(Settings::read(place, &variable).unwrap().endpoint(), endpoint);
+        }
+    }
 }
