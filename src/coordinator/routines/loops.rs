@@ -9,11 +9,12 @@ use super::{
 };
 use crate::{
     base::{
+        boxed::boxed,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::{Array, Value},
     },
-    coordinator::execution::nested::{ALL_ROWS, held_rows::send_held_rows, locks_rows},
+    coordinator::execution::nested::{LOOP_ROWS, held_rows::send_held_rows, locks_rows},
     error::{Error, Result},
     sql::syntax::program::{Action, LoopKind, Sql, Step, Target},
 };
@@ -79,6 +80,12 @@ pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &Loop
         }
         frame.execution.connection.cancel.check()?;
         frame.place = place;
+        if let Source::Rows { reader, .. } = &source
+            && reader.cursor.locked.is_some()
+            && matches!(kind, LoopKind::Query { .. })
+        {
+            boxed(reader.before_round(&mut frame.execution)).await?;
+        }
         if !source.advance(frame).await? {
             break Flow::Next;
         }
@@ -120,7 +127,7 @@ impl<'p> Source<'p> {
                 Source::Range { slot: *slot, next, last, step: if *is_reverse { -step } else { step } }
             }
             LoopKind::Query { into, rows } => {
-                let mut reader = Box::new(cursors::open_query(frame, rows, ALL_ROWS).await?);
+                let mut reader = Box::new(cursors::open_query(frame, rows, LOOP_ROWS).await?);
                 // Without a limit, a batch would leave no rows to the other workers of a queue.
                 if !(locks_rows(&reader.cursor.statement) && reader.has_limit()) || may_leave(body) {
                     reader.lock_single_rows();

@@ -8,7 +8,7 @@ use crate::{
     base::{batch::Batch, boxed::boxed, sqlstate::SqlState, types::DataType, value::Value},
     coordinator::execution::{
         Execution,
-        host::locking::without_changed_rows,
+        host::locking::{fetch_for_loop, without_changed_rows},
         nested::{self, Cursor, row_of},
         plan::CachedPlan,
     },
@@ -21,6 +21,10 @@ use crate::{
         plan::{Body, Node},
     },
 };
+
+/// Where a routine cannot end its transaction, PostgreSQL fetches so many rows of a loop at first, and then at a time.
+const FETCHED_FIRST: u64 = 10;
+const FETCHED_LATER: u64 = 50;
 
 /// A running statement, read row by row.
 pub struct RowReader {
@@ -91,6 +95,21 @@ impl RowReader {
         self.cursor.query.iter_mut().for_each(|query| query.executor.want(1));
     }
 
+    /// Precedes each round of a FOR loop with SKIP LOCKED. As in PostgreSQL, the loop skips the rows that its transaction has changed
+    /// before they are fetched.
+    pub async fn before_round(&self, execution: &mut Execution<'_>) -> Result<()> {
+        let Some(locked) = &self.cursor.locked else { return Ok(()) };
+        let fetched = match self.cursor.passed.rows {
+            _ if execution.state.has_ended_transaction.is_some() => 1,
+            0 => FETCHED_FIRST,
+            rows if rows % FETCHED_LATER == FETCHED_FIRST => FETCHED_LATER,
+            _ => return Ok(()),
+        };
+        // A running query does not know the keys of its later rows.
+        let known = if self.cursor.query.is_some() { 1 } else { fetched as usize };
+        fetch_for_loop(execution, locked, known).await
+    }
+
     /// The next row, as a record.
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Typed>> {
         loop {
@@ -118,7 +137,12 @@ impl RowReader {
         if !open.zip(locked.usage.get()).is_some_and(|(open, usage)| open.pending.cursors.contains(usage)) {
             return Ok(true);
         }
-        let row = without_changed_rows(execution, locked, batch.slice(self.taken - 1, 1)).await?;
+        let mut row = batch.slice(self.taken - 1, 1);
+        // The running query of a loop has just compared the row, to fill its limit.
+        let is_compared = locked.has_limit && locked.fetched_at.get().is_some() && self.cursor.query.is_some();
+        if !is_compared {
+            row = without_changed_rows(execution, locked, row).await?;
+        }
         locked.stand_on(Some(&row));
         Ok(row.rows > 0)
     }

@@ -242,8 +242,8 @@ impl LockRows {
         let rows = self.queue.pop(count);
         let mask = Vec::from_iter(is_granted.drain(..rows.rows));
         let rows = if mask.contains(&false) { rows.filter(&mask) } else { rows };
-        if *is_for_cursor && rows.rows > 0 {
-            return_row(&self.clauses, &rows)?;
+        if *is_for_cursor && rows.rows > 0 && !return_row(&self.clauses, &rows)? {
+            return Ok(Batch::default());
         }
         Ok(rows)
     }

@@ -8,7 +8,7 @@
 //! tablets which those are.
 
 use super::locking::{
-    ROWS_COMPARED_AT_ONCE, are_unchanged, check_unique_keys, note_lock_statements, skips_changes_after, table_to_lock,
+    ROWS_COMPARED_AT_ONCE, are_unchanged, check_unique_keys, note_lock_statements, skips_changes_of, table_to_lock,
 };
 use crate::{
     base::{
@@ -137,10 +137,10 @@ async fn attempt(
     attempts: &mut Vec<Attempt>,
 ) -> Result<()> {
     let mut rows = std::mem::take(is_candidate);
-    if let Some(seen) = skips_changes_after(execution) {
+    if let Some(meanwhile) = skips_changes_of(execution) {
         let (keys, mut is_unchanged) = (Keys::of(by_row, &rows), Vec::new());
         for some in keys.keys.chunks(ROWS_COMPARED_AT_ONCE) {
-            is_unchanged.extend(are_unchanged(execution, some, seen).await?);
+            is_unchanged.extend(are_unchanged(execution, some, meanwhile).await?);
         }
         keys.skip(&mut rows, |place| !is_unchanged[place]);
     }

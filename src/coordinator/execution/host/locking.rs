@@ -18,7 +18,7 @@ use crate::{
             connection::Connection,
             locks::statement_locks::LockId,
             transaction::{
-                cursor_rows::{CursorRow, locked_tables},
+                cursor_rows::{CursorRow, Meanwhile, locked_tables},
                 notifications::Action,
             },
         },
@@ -64,12 +64,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
             verdicts.replace(boxed(super::lock_batch::lock(execution, &batch)).await?);
             Value::Null
         }
-        TransactionCall::ReturnRow(keys) => {
-            for (table, key) in keys {
-                execution.connection.cursor_rows.note_lock(execution.state.depth, table, &key);
-            }
-            Value::Null
-        }
+        TransactionCall::ReturnRow(keys) => Value::Bool(return_row(execution, keys).await?),
         TransactionCall::Lock { lock, is_for_session, waits } => {
             let is_granted = execution.connection.lock_advisory(named(lock), is_for_session, waits).await?;
             if is_granted && execution.state.depth > 0 {
@@ -98,6 +93,22 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
     })
 }
 
+/// Records the keys of a row that a batch has locked. False if a loop has changed the row since: it must not count toward a limit.
+async fn return_row(execution: &mut Execution<'_>, keys: Vec<(TableId, Vec<u8>)>) -> Result<bool> {
+    if execution.connection.cursor_rows.is_looping(execution.state.depth)
+        && let Some(meanwhile) = skips_changes_of(execution)
+    {
+        let compared = Vec::from_iter(keys.iter().map(|(_, key)| key.clone()));
+        if boxed(are_unchanged(execution, &compared, meanwhile)).await?.contains(&false) {
+            return Ok(false);
+        }
+    }
+    for (table, key) in keys {
+        execution.connection.cursor_rows.note_lock(execution.state.depth, table, &key);
+    }
+    Ok(true)
+}
+
 /// Locks one row, and tells whether it is to be returned.
 async fn lock_row(
     execution: &mut Execution<'_>,
@@ -106,8 +117,8 @@ async fn lock_row(
     (mode, wait): (RowLockMode, LockWait),
 ) -> Result<bool> {
     let (table, keys) = (table_to_lock(execution, table, mode).await?, std::slice::from_ref(&key));
-    if let Some(seen) = skips_changes_after(execution)
-        && boxed(are_unchanged(execution, keys, seen)).await? == [false]
+    if let Some(meanwhile) = skips_changes_of(execution)
+        && boxed(are_unchanged(execution, keys, meanwhile)).await? == [false]
     {
         return Ok(false);
     }
@@ -142,11 +153,11 @@ pub(super) async fn table_to_lock(
     table.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())
 }
 
-/// For a FETCH that must not lock the rows which its transaction has changed: the statement after which that may have happened.
-pub(super) fn skips_changes_after(execution: &Execution<'_>) -> Option<u32> {
+/// For a FETCH that must not lock the rows which its transaction has changed: the statements that may have done that.
+pub(super) fn skips_changes_of(execution: &Execution<'_>) -> Option<Meanwhile> {
     let cursor = execution.connection.cursor_rows.skipping_at_lock(execution.state.depth)?;
     let (open, usage) = (execution.connection.transaction.as_ref()?, cursor.usage.get()?);
-    cursor.unchanged_until().filter(|_| open.pending.cursors.contains(usage))
+    cursor.meanwhile(open.kv.statement()).filter(|_| open.pending.cursors.contains(usage))
 }
 
 /// Tells a running cursor that the statement numbers after `before` have changed no row.
@@ -271,13 +282,11 @@ fn is_volatile_operator(node: &Node) -> bool {
 /// Leaves out those of a cursor's next rows that it has locked, and that its transaction has changed or deleted since DECLARE.
 pub async fn without_changed_rows(execution: &mut Execution<'_>, cursor: &CursorRow, rows: Batch) -> Result<Batch> {
     let last = execution.connection.kv().map(|open| open.statement());
-    let Some(seen) = cursor.unchanged_until().filter(|seen| Some(*seen) < last) else {
-        return Ok(rows);
-    };
+    let Some(meanwhile) = last.and_then(|last| cursor.meanwhile(last)) else { return Ok(rows) };
     let (locked, mut is_kept) = (cursor.next_keys(rows.rows), vec![true; rows.rows]);
     for chunk in locked.chunks(ROWS_COMPARED_AT_ONCE) {
         let keys = Vec::from_iter(chunk.iter().map(|(_, key)| key.clone()));
-        for ((row, _), is_unchanged) in chunk.iter().zip(are_unchanged(execution, &keys, seen).await?) {
+        for ((row, _), is_unchanged) in chunk.iter().zip(are_unchanged(execution, &keys, meanwhile).await?) {
             is_kept[*row] &= is_unchanged;
         }
     }
@@ -294,14 +303,31 @@ pub async fn without_changed_rows(execution: &mut Execution<'_>, cursor: &Cursor
     Ok(rows.filter(&is_kept))
 }
 
-/// For each key, whether the transaction has left its row as it was after the statement `seen`.
-pub(super) async fn are_unchanged(execution: &mut Execution<'_>, keys: &[Vec<u8>], seen: u32) -> Result<Vec<bool>> {
-    if execution.transaction().statement() <= seen {
-        return Ok(vec![true; keys.len()]);
+/// A loop fetches its next `rows` rows now, so later changes do not skip them.
+pub async fn fetch_for_loop(execution: &mut Execution<'_>, cursor: &CursorRow, rows: usize) -> Result<()> {
+    let last = execution.transaction().statement();
+    cursor.fetched_at.set(Some(last));
+    if rows > 1
+        && let Some(meanwhile) = cursor.meanwhile(last)
+    {
+        // Few bodies change later rows, and one comparison then spares that of each row.
+        let keys = Vec::from_iter(cursor.next_keys(rows).into_iter().map(|(_, key)| key));
+        if !keys.is_empty() && !are_unchanged(execution, &keys, meanwhile).await?.contains(&false) {
+            cursor.fetched_at.set(Some(meanwhile.after));
+        }
     }
+    Ok(())
+}
+
+/// For each key, whether these statements have left its row as it was.
+pub(super) async fn are_unchanged(
+    execution: &mut Execution<'_>,
+    keys: &[Vec<u8>],
+    meanwhile: Meanwhile,
+) -> Result<Vec<bool>> {
     let now = execution.transaction().view();
-    let before = unrecorded_values(execution, keys, ReadView { statement: seen + 1, ..now }).await?;
-    let after = unrecorded_values(execution, keys, now).await?;
+    let before = unrecorded_values(execution, keys, ReadView { statement: meanwhile.after + 1, ..now }).await?;
+    let after = unrecorded_values(execution, keys, ReadView { statement: meanwhile.until + 1, ..now }).await?;
     Ok(before.into_iter().zip(after).map(|(before, after)| before == after).collect())
 }
 

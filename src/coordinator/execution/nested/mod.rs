@@ -15,7 +15,7 @@ use super::{
     Execution, StatementState,
     admission::{Admitted, Entry, admit, clock::before_nested_reads},
     host::{
-        locking::{locks_on_fetch, runs_again_on_fetch},
+        locking::{has_inner_locks, locks_of, locks_on_fetch, runs_again_on_fetch},
         runtime,
     },
     plan::CachedPlan,
@@ -77,6 +77,8 @@ const CALL_BYTES: usize = 96 << 10;
 pub const ALL_ROWS: u64 = u64::MAX;
 /// The same for a routine's cursor, which also needs the keys of the rows that it locks.
 pub const CURSOR_ROWS: u64 = ALL_ROWS - 1;
+/// The same for a FOR loop over a query. Unlike a cursor it never runs twice, so it has no keys if a subquery locks rows.
+pub const LOOP_ROWS: u64 = ALL_ROWS - 2;
 
 /// What a nested statement did.
 #[derive(Debug, Default)]
@@ -154,7 +156,7 @@ pub struct Cursor {
     pub statement: Arc<Statement>,
     /// Set if other statements may run between its rows.
     pub usage: Option<Rc<CursorUse>>,
-    /// The rows that a routine's cursor has locked.
+    /// The rows that a routine's cursor or loop has locked.
     pub locked: Option<Rc<CursorRow>>,
     /// The rows that a routine has fetched.
     pub passed: Passed,
@@ -290,7 +292,7 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
     let starting = async {
         let mut inner = Execution { connection: execution.connection, state: &mut state };
         let statement = admit(&mut inner, plan, &values, Entry::INNER).await?;
-        let locked = (wanted == CURSOR_ROWS && locks_rows(&statement))
+        let locked = needs_keys(&statement, wanted)
             .then(|| CursorRow::new(Rc::new([]), &statement.body, inner.connection.core.shard.scratch().budget()));
         let started = match &statement.body {
             Body::Define(_) | Body::Utility(_) | Body::Explain(_) => {
@@ -306,7 +308,7 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
                 start(&mut inner, &second, values).await?
             }
             // A schema change can make the first lock stale, and only here can the statement still run again.
-            Body::Query(_) if wanted >= CURSOR_ROWS && locks_on_fetch(&statement, inner.connection) => {
+            Body::Query(_) if wanted >= LOOP_ROWS && locks_on_fetch(&statement, inner.connection) => {
                 let (rows, ready, mut query) = start(&mut inner, &statement, values).await?;
                 if let Some(running) = &mut query {
                     running.executor.want(1);
@@ -335,8 +337,22 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
         Ok((Arc::clone(&statement), locked, started))
     };
     let (statement, locked, (rows, ready, mut query)) = with_stack(Box::pin(starting)).await?;
-    query.iter_mut().for_each(|query| query.executor.want(if wanted == ALL_ROWS { ALL_ROWS } else { 1 }));
+    let certain = if matches!(wanted, ALL_ROWS | LOOP_ROWS) { ALL_ROWS } else { 1 };
+    query.iter_mut().for_each(|query| query.executor.want(certain));
     Ok(Cursor { statement, usage: None, locked, passed: Passed::default(), memory: None, rows, ready, query, state })
+}
+
+/// Whether the keys of the rows that a statement locks are recorded for its reader.
+#[inline]
+fn needs_keys(statement: &Statement, wanted: u64) -> bool {
+    match (wanted, &statement.body) {
+        (CURSOR_ROWS, _) => locks_rows(statement),
+        // Without SKIP LOCKED a loop may lock any number of rows, and their keys might not fit in memory.
+        (LOOP_ROWS, Body::Query(plan)) => {
+            locks_rows(statement) && locks_of(plan).iter().any(|(_, skips)| *skips) && !has_inner_locks(statement)
+        }
+        _ => false,
+    }
 }
 
 /// Whether it is a query that locks rows, for which it needs the UPDATE privilege.

@@ -44,6 +44,15 @@ pub struct CursorRow {
     pub usage: OnceCell<Rc<CursorUse>>,
     /// From then up to this statement number, the transaction has only taken the cursor's own locks.
     only_locks_until: Cell<u32>,
+    /// Set for a FOR loop over a query: its next row is returned whatever the statements after this number have done to it.
+    pub fetched_at: Cell<Option<u32>>,
+}
+
+/// The statements of a transaction whose changes make a cursor skip a row.
+#[derive(Clone, Copy)]
+pub struct Meanwhile {
+    pub after: u32,
+    pub until: u32,
 }
 
 /// How a cursor identifies its row of a table.
@@ -76,12 +85,19 @@ impl CursorRow {
             held,
             usage,
             only_locks_until: Cell::new(0),
+            fetched_at: Cell::new(None),
         })
     }
 
     /// The last statement number up to which the transaction cannot have changed its rows, once its query has begun.
-    pub fn unchanged_until(&self) -> Option<u32> {
+    fn unchanged_until(&self) -> Option<u32> {
         self.usage.get().map(|usage| usage.statement.max(self.only_locks_until.get()))
+    }
+
+    /// `None` if none of the statements up to `last` can make it skip its next row.
+    pub fn meanwhile(&self, last: u32) -> Option<Meanwhile> {
+        let (after, until) = (self.unchanged_until()?, self.fetched_at.get().unwrap_or(last));
+        (after < until).then_some(Meanwhile { after, until })
     }
 
     /// The tables of which it may be able to name a row.
@@ -266,6 +282,11 @@ impl CursorRows {
     /// have counted toward a limit, or could not be told from the others.
     pub fn skipping_at_lock(&self, depth: u32) -> Option<Rc<CursorRow>> {
         self.running_at(depth).filter(|row| row.has_limit || row.has_inner_locks.get())
+    }
+
+    /// Whether the query at this depth is that of a FOR loop, whose body runs between the rows of a batch.
+    pub fn is_looping(&self, depth: u32) -> bool {
+        self.running_at(depth).is_some_and(|row| row.fetched_at.get().is_some())
     }
 
     /// The query at this depth has used the statement numbers after `before`, up to `last`, for its locks.

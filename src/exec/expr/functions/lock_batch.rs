@@ -79,11 +79,11 @@ impl LockBatch {
     }
 }
 
-/// Tells a cursor the keys of the one row in this batch.
-pub(crate) fn return_row(clauses: &[Clause], row: &Batch) -> Result<()> {
+/// Tells a cursor the keys of the one row in this batch. False if it skips the row.
+pub(crate) fn return_row(clauses: &[Clause], row: &Batch) -> Result<bool> {
     let mut keys = Vec::with_capacity(clauses.len());
     for clause in clauses {
         keys.extend(clause.key_of(row, 0)?.map(|key| (clause.table, key)));
     }
-    ask(TransactionCall::ReturnRow(keys)).map(drop)
+    ask(TransactionCall::ReturnRow(keys)).map(|answer| matches!(answer, Value::Bool(true)))
 }

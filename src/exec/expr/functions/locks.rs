@@ -38,7 +38,7 @@ pub enum TransactionCall {
     },
     /// Leaves its answer in the cell.
     LockRows(Box<LockBatch>, Rc<RefCell<Verdicts>>),
-    /// The keys of the next row that comes out of such a batch.
+    /// The keys of the next row that comes out of such a batch. Gives whether the row is to be returned.
     ReturnRow(Vec<(TableId, Vec<u8>)>),
     /// Gives whether the lock was taken.
     Lock {
