@@ -29,8 +29,13 @@ fn over_sql_and_http() {
         ("POST", "/namespaces", r#"{"name": "m", "replication": "multi", "global_index_fields": ["tag"]}"#, true),
         ("PATCH", "/namespaces/m", r#"{"global_index_fields": ["size"]}"#, true),
         ("PATCH", "/namespaces/m", r#"{"index_fields": ["size"]}"#, false),
+        ("PATCH", "/namespaces/r", r#"{"replication": "multi"}"#, true),
     ] {
         let (status, answer) = request(&node, method, path, body);
         assert!(status < 300 && answer["notices"].is_array() == has_notice, "{body}: {answer}");
     }
+    // What the notice advises.
+    let body = r#"{"replication": "raft", "global_index_fields": ["tag"]}"#;
+    let (_, answer) = request(&node, "PATCH", "/namespaces/m", body);
+    assert!(answer["global_index_fields"][0] == "tag" && answer["notices"].is_null(), "{answer}");
 }

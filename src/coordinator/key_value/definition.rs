@@ -74,10 +74,11 @@ pub struct NamespaceInfo {
 
 impl NamespaceInfo {
     /// Adds a notice for each field that was to get a global index and has a local one. It is logged too, for `NodeCluster`.
-    fn with_notices(mut self, asked: &NamespaceOptions) -> NamespaceInfo {
-        for field in
-            asked.global_index_fields.iter().flatten().filter(|_| self.replication == ReplicationMode::Multi.name())
-        {
+    fn with_notices(mut self, global_fields: &[String]) -> NamespaceInfo {
+        if self.replication != ReplicationMode::Multi.name() {
+            return self;
+        }
+        for field in global_fields {
             let notice = format!(
                 "the index on {field:?} is local in multi-leader namespace {:?}, so a lookup asks every tablet; \
                  for a global index, use the replication raft",
@@ -124,7 +125,7 @@ impl<'a> Namespaces<'a> {
         options.check()?;
         let (kind, value_type) = options.column_types()?;
         let is_multi = options.option("replication").is_some_and(|mode| mode.eq_ignore_ascii_case("multi"));
-        let asked = options;
+        let global_fields = options.global_index_fields.clone().unwrap_or_default();
         let options = &if is_multi { options.with_local_indexes(Vec::new()) } else { options.clone() };
         let list = options.option_list(kind);
         let is_range = options.option("partitioning").is_some_and(|value| value.eq_ignore_ascii_case("range"));
@@ -147,7 +148,7 @@ impl<'a> Namespaces<'a> {
             return Err(error.with_hint("Choose another name, or delete that namespace first."));
         }
         self.define(&catalog, name, statements).await?;
-        Ok(self.describe(&self.0.shard().catalog(), name)?.with_notices(asked))
+        Ok(self.describe(&self.0.shard().catalog(), name)?.with_notices(&global_fields))
     }
 
     /// Changes the quorums, and replaces the lists of indexed fields that are given. New indexes are filled before it returns.
@@ -160,8 +161,14 @@ impl<'a> Namespaces<'a> {
             return Err(error.with_hint("Create another namespace, and copy the records."));
         }
         let indexed = || namespace.field_indexes().map(|(_, field)| field.to_owned()).collect();
-        let asked = options;
-        let options = &if namespace.table.is_multi() { options.with_local_indexes(indexed()) } else { options.clone() };
+        // A change of the replication also affects the global indexes that the request does not name.
+        let global_fields = match &options.global_index_fields {
+            Some(fields) => fields.clone(),
+            None => self.describe(&catalog, name)?.global_index_fields,
+        };
+        let stays_multi = namespace.table.is_multi()
+            && options.option("replication").is_none_or(|mode| mode.eq_ignore_ascii_case("multi"));
+        let options = &if stays_multi { options.with_local_indexes(indexed()) } else { options.clone() };
         let schema = catalog.schema(namespace.table.schema).map(|schema| identifier(&schema.name)).unwrap_or_default();
         let (mut drops, mut missing) = (Vec::new(), Vec::new());
         for (fields, hash) in options.fields() {
@@ -180,7 +187,7 @@ impl<'a> Namespaces<'a> {
             alter.into_iter().chain(drops.clone()).chain(creates).collect()
         };
         self.define(&catalog, name, statements).await?;
-        Ok(self.describe(&self.0.shard().catalog(), name)?.with_notices(asked))
+        Ok(self.describe(&self.0.shard().catalog(), name)?.with_notices(&global_fields))
     }
 
     /// Drops one with its records.
