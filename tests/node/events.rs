@@ -33,7 +33,8 @@ fn stored_events_are_bounded_and_damaged_lines_are_skipped() {
     };
     let old =
         line(now, "node_up") + &line(now, "job_started").repeat(3000) + &line(1, "stale") + &line(u64::MAX, "stale");
-    fs::write(folder.path().join("data/events.jsonl.1"), old).unwrap();
+    let oversized = line(now, &"stale".repeat(100_000));
+    fs::write(folder.path().join("data/events.jsonl.1"), old + &oversized).unwrap();
     fs::write(&file, [fs::read(&file).unwrap(), b"\xff\0\n{\"time_ms\":17".to_vec()].concat()).unwrap();
     assert_eq!(folder.start().terminate().0, Some(0));
     let node = folder.start();

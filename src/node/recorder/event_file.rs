@@ -7,6 +7,8 @@ use std::path::Path;
 const FILE_NAME: &str = "events.jsonl";
 /// Room for as many events as a node shows, even if they are long. One full file is kept beside the current one.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// A longer line is damaged: a message has at most 1 KiB, and JSON writes a byte as at most six.
+const LINE_BYTES_MAX: usize = 8 << 10;
 /// No message has this text, since its quotes are escaped there.
 const LINE_START: &str = "{\"time_ms\":";
 
@@ -47,6 +49,10 @@ impl EventFile {
 
 fn parse(line: &str) -> Option<Event> {
     // A crash may have left half a line in front of this one.
-    let Line { time_ms, kind, severity, message } = serde_json::from_str(&line[line.rfind(LINE_START)?..]).ok()?;
+    let line = &line[line.rfind(LINE_START)?..];
+    if line.len() > LINE_BYTES_MAX {
+        return None;
+    }
+    let Line { time_ms, kind, severity, message } = serde_json::from_str(line).ok()?;
     ["info", "warning", "critical"].contains(&severity.as_str()).then_some(Event { time_ms, kind, severity, message })
 }

@@ -19,6 +19,8 @@ use std::{
 const MESSAGE_BYTES_MAX: usize = 1024;
 /// The kinds of events that only the node itself sees.
 const LOCAL_KINDS: [&str; 4] = ["node_started", "node_stopped", "problem_began", "problem_ended"];
+/// State that the cluster stores with its settings, and that no command sets.
+const INTERNAL_SETTINGS: [&str; 2] = ["slots", "history_generation"];
 
 #[derive(Clone, Default)]
 pub(super) struct Observation {
@@ -143,7 +145,8 @@ impl Events {
         let (before, after) = (json!(old.settings), json!(new.settings));
         let names =
             BTreeSet::from_iter([&before, &after].into_iter().filter_map(Value::as_object).flat_map(|it| it.keys()));
-        for name in names.into_iter().filter(|name| before[name.as_str()] != after[name.as_str()]) {
+        let names = names.into_iter().filter(|name| !INTERNAL_SETTINGS.contains(&name.as_str()));
+        for name in names.filter(|name| before[name.as_str()] != after[name.as_str()]) {
             let value = Some(&after[name.as_str()]).filter(|value| !value.is_null());
             let change = value.map_or("reset".into(), |value| format!("set to {value}"));
             self.add("setting_changed", "info", format!("{} was {change}", name.replace('_', "-")));
@@ -173,6 +176,7 @@ fn has_problem(observation: &Observation, problem: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::slots::HoldChange;
 
     #[test]
     fn the_log_is_bounded_by_count_and_age_and_jobs_go_first() {
@@ -185,6 +189,17 @@ mod tests {
         assert!(events.newest(10, true).is_empty());
         events.advance(HISTORY_MILLIS + 1);
         assert!(events.newest(10, false).is_empty());
+    }
+
+    #[test]
+    fn internal_state_is_no_setting() {
+        let (mut events, mut changed) = (Events::default(), Topology::default());
+        changed.settings.slots.apply(HoldChange::Begin);
+        changed.settings.history_retention = Some(60);
+        changed.settings.restart_history();
+        events.compare_topologies(&Topology::default(), &changed);
+        let messages = Vec::from_iter(events.newest(10, false).into_iter().map(|event| event.message));
+        assert_eq!(messages, ["history-retention was set to 60"]);
     }
 
     #[test]
