@@ -27,6 +27,10 @@ pub fn choose(config: &NodeConfig, cores: usize, cluster: Option<&Cluster>) -> R
         if cores > listed.len() {
             tracing::warn!("{cores} shards share the CPUs {}: expect lower throughput", config.cpus);
         }
+        if cores < listed.len() {
+            let unused = Cpus::List(listed[cores..].to_vec());
+            tracing::warn!("no shard runs on the CPUs {unused}: --cores sets the number of shards, which is {cores}");
+        }
         return Ok((Cpus::List(listed.iter().copied().take(cores).collect()), config.cores > cores.min(listed.len())));
     }
     let cpus = available()?;

@@ -40,7 +40,12 @@ fn shards_run_where_the_node_says() {
         let mut statuses = threads.flatten().filter_map(|it| fs::read_to_string(it.path().join("status")).ok());
         assert!(statuses.any(|it| it.contains("shard-1") && it.contains(&format!("Cpus_allowed_list:\t{allowed}\n"))));
         let log = node.terminate().1;
-        assert!(log.contains(&format!("cpus={flag}")), "{log}");
+        assert!(log.contains(&format!("cpus={flag}")) && !log.contains("no shard runs"), "{log}");
+    }
+    if all != last {
+        let other = Folder::new();
+        let log = other.start_with(&["--cpus", &all, "--cores", "1"]).unwrap().terminate().1;
+        assert!(log.contains("no shard runs on the CPUs"), "{log}");
     }
 }
 
