@@ -54,6 +54,9 @@ test("the history of nodes lines up, keeps its gaps, and shows the busiest cores
   expect(together(sum, { stalls: (point) => point.stalls })(timeline)[0]?.values).toEqual([1, 2, null, 1]);
   expect(eachCore(timeline).slice(11)).toEqual([{ label: "b/1", values: [null, 0.9, null, null] }]);
   expect(timelineOf(history, "b").seconds).toEqual([20]);
+  const unfinished = { ...history, nodes: [node("a", [10, 20], []), node("b", [10], [])] };
+  expect(together(sum, { stalls: (point) => point.stalls })(timelineOf(unfinished))[0]?.values).toEqual([2]);
+  expect(timelineOf(unfinished, "a").seconds).toEqual([10, 20]);
 });
 
 test("quantiles are interpolated within their bucket", () => {

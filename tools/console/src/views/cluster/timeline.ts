@@ -20,6 +20,9 @@ export function timelineOf(history: History, only?: string): Timeline {
   const sampled = [...new Set(nodes.flatMap(({ samples }) => samples.map((point) => point.time_ms)))].sort(
     (a, b) => a - b,
   );
+  // The nodes record a step at slightly different times. Until all have, a sum over them would end in a false drop.
+  const previous = (sampled.at(-1) ?? 0) - history.step_ms;
+  if (nodes.some(({ samples }) => samples.at(-1)?.time_ms === previous)) sampled.pop();
   // One empty step breaks the lines where no node has samples.
   const times = sampled.flatMap((time, at) =>
     (sampled[at + 1] ?? time) > time + history.step_ms ? [time, time + history.step_ms] : time,
