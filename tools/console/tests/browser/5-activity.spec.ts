@@ -32,6 +32,10 @@ test("statements are searched and sorted, and explained without running", async 
   await expect(page.getByRole("searchbox")).toBeFocused();
   await link(page, "Calls").click();
   await expect(rows.first()).toContainText("UPDATE tally");
+  // The buttons cover the last digits of a table that is too wide. At 1280 pixels, 60 are left for longer figures.
+  await page.setViewportSize({ width: 1220, height: 768 });
+  const scroller = page.locator(".table-scroll").last();
+  await expect.poll(() => scroller.evaluate((it) => it.scrollWidth - it.clientWidth)).toBe(0);
   await button(rows.first(), "Plan").click();
   await expect(page.locator(".plan")).toContainText("Update on tally");
   expect(await cluster.sql("SELECT n FROM tally")).toEqual([[3]]);
