@@ -52,6 +52,22 @@ def check_calls(node: Node) -> None:
         Reader(node.url()).run("ALTER TABLE kv.cars REPLICA IDENTITY NOTHING")
 
 
+def check_generated_columns(node: Node, postgres: Server) -> None:
+    """The first copy has those that the subscription's publications send, and no others."""
+    columns = "id int PRIMARY KEY, a int GENERATED ALWAYS AS (id * 2) STORED, b int GENERATED ALWAYS AS (id * 3) STORED"
+    for table in "listed", "s.stored":
+        postgres.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, a int, b int)")
+        node.sql(f"CREATE TABLE {table} ({columns}); INSERT INTO {table} VALUES (1)")
+    node.sql("""ALTER PUBLICATION "Some" ADD TABLE listed (id, a); CREATE PUBLICATION unread FOR TABLE listed (id, b);
+        ALTER PUBLICATION logs SET (publish_generated_columns = stored)""")
+    postgres.sql("ALTER SUBSCRIPTION copy REFRESH PUBLICATION")
+    copied = wait_for("the copies", lambda: postgres.sql("SELECT * FROM listed, s.stored"))
+    assert copied == [(1, 2, None, 1, 2, 3)], copied
+    for replication, copy in ("false", "TO STDOUT"), ("database", "FROM STDIN"):
+        with refused("42P10"):
+            Reader(node.url(), replication).run(f"COPY listed (id, a) {copy}")
+
+
 def tools(servers: Servers) -> None:
     node, postgres = servers.node(), servers.postgres("wal_retrieve_retry_interval=100ms")
     node.sql(f"{TABLES}; {PUBLICATIONS}")
@@ -70,14 +86,12 @@ def tools(servers: Servers) -> None:
     postgres.sql("ALTER TABLE s.log ADD at date DEFAULT '2000-01-01'")
     node.sql("ALTER TABLE s.log RESET (ttl_paused)")
     wait_for("the delete of the expired row", lambda: not postgres.sql("TABLE s.log"))
+    check_generated_columns(node, postgres)
 
     later = psql(servers, node, "-c", "CREATE TABLE s.m (k int PRIMARY KEY) WITH (replication = 'multi')")
     assert later.count('publication "logs" leaves out s.m (a multi-leader table)') == 1, later
     whole = psql(servers, node, "-c", "CREATE PUBLICATION whole FOR ALL TABLES")
     assert "leaves out s.m" in whole and "leaves out kv.records" in whole, whole
-    node.sql("ALTER TABLE t ADD twice int GENERATED ALWAYS AS (id * 2) STORED")
-    for change in '"Some" SET TABLE t (id, twice)', "logs SET (publish_generated_columns = stored)":
-        assert "leaves out generated columns" in psql(servers, node, "-c", f"ALTER PUBLICATION {change}")
     check_calls(node)
 
 

@@ -16,6 +16,12 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// A read-only setting that only a replication connection has.
+///
+/// A PostgreSQL subscriber leaves generated columns out of its first copy unless the server reports version 18, although the stream
+/// sends them. So such a connection sees the published ones as ordinary columns, in `pg_attribute` and in COPY TO.
+pub const REPLICATION_CONNECTION: &str = "distdb.replication_connection";
+
 /// A named set of tables whose changes can be streamed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Publication {
@@ -168,6 +174,11 @@ pub fn of_database(catalog: &Catalog, database: DatabaseId) -> impl Iterator<Ite
 /// Those that send the changes of a table.
 pub fn of_table<'c>(catalog: &'c Catalog, table: &'c Table) -> impl Iterator<Item = &'c Arc<Publication>> {
     all(catalog).filter(move |it| it.includes(catalog, table))
+}
+
+/// Whether any publication sends the column at a stored position.
+pub fn sends_column(catalog: &Catalog, table: &Table, position: usize) -> bool {
+    of_table(catalog, table).any(|it| it.columns(table).contains(&position))
 }
 
 /// A publication by its name.

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
-    catalog::{Object, Privileges, Table},
+    catalog::{Object, Privileges, Table, publication::REPLICATION_CONNECTION},
     error::{Error, Result},
     sql::{
         copy::Encoding,
@@ -35,7 +35,7 @@ pub(super) fn bind_copy(binder: &mut Binder<'_>, copy: &CopyTree) -> Result<Boun
             if copy.from {
                 binder.check_changeable(&table)?;
             }
-            let columns = copy_columns(binder, &table, columns)?;
+            let columns = copy_columns(binder, &table, columns, copy.from)?;
             columns.iter().for_each(|&position| {
                 column_needs::need_on_column(binder, table.id.0, table.columns[position].id, privilege)
             });
@@ -99,15 +99,17 @@ fn copy_filter(binder: &mut Binder<'_>, table: &Table, tree: &ast::Expr) -> Resu
     Err(binder.error(SqlState::FEATURE_NOT_SUPPORTED, message, tree.span()))
 }
 
-fn copy_columns(binder: &Binder<'_>, table: &Table, trees: &[ast::Ident]) -> Result<Vec<usize>> {
+fn copy_columns(binder: &Binder<'_>, table: &Table, trees: &[ast::Ident], is_from: bool) -> Result<Vec<usize>> {
     if trees.is_empty() {
         let stored = table.live_columns().filter(|(_, column)| column.generated.is_none());
         return Ok(stored.map(|(position, _)| position).collect());
     }
+    let is_for_subscriber = || !is_from && (binder.context.settings)(REPLICATION_CONNECTION).is_some();
     let mut columns = Vec::with_capacity(trees.len());
     for tree in trees {
         let position = binder.column_of_table(table, &names::fold(tree), tree.span)?;
-        if table.columns[position].generated.is_some() {
+        let listed = &table.columns[position];
+        if listed.generated.is_some() && (listed.is_virtual || !is_for_subscriber()) {
             let message = format!("column \"{}\" is a generated column", names::fold(tree));
             let error = binder.error(SqlState::INVALID_COLUMN_REFERENCE, message, tree.span);
             return Err(error.with_detail("Generated columns cannot be used in COPY."));

@@ -64,7 +64,6 @@ impl CatalogEdit for DefinePublication {
         }
         check_no_mode_change(&edit.catalog, &old, &new)?;
         report_left_out(edit, &old, &new);
-        warn_of_generated_columns(edit, &old, &new);
         publication::put(&mut edit.catalog, new);
         if matches!(self.change, PublicationChange::Create { .. }) {
             edit.adopt(Object::Publication(old.oid));
@@ -339,21 +338,6 @@ fn check_no_mode_change(catalog: &Catalog, old: &Publication, new: &Publication)
     };
     Err(Error::new(SqlState::OBJECT_IN_USE, format!("table \"{}\" is changing its replication mode", table.name))
         .with_hint("Wait until SHOW JOBS no longer lists the job, or cancel it."))
-}
-
-/// A PostgreSQL subscriber copies generated columns only from a server of version 18, and would silently leave them NULL.
-fn warn_of_generated_columns(edit: &mut Editor<'_>, old: &Publication, new: &Publication) {
-    let lists_any = |found: &Publication| {
-        found.listed.iter().filter(|listed| !listed.columns.is_empty()).any(|listed| {
-            let mut columns = edit.catalog.table(listed.table).into_iter().flat_map(|table| &table.columns);
-            columns.any(|column| column.generated.is_some() && listed.columns.contains(&column.id))
-        })
-    };
-    if new.has_generated_columns && !old.has_generated_columns || lists_any(new) && !lists_any(old) {
-        let message = "the first copy of a PostgreSQL subscription leaves out generated columns";
-        let hint = "Generate them at the subscriber, or copy the rows yourself and subscribe with copy_data = false.";
-        edit.effects.warnings.push(Error::new(SqlState::WARNING, message).with_hint(hint));
-    }
 }
 
 fn report_left_out(edit: &mut Editor<'_>, old: &Publication, new: &Publication) {

@@ -7,7 +7,10 @@ use super::{
     row::{Row, non_empty, row},
     types,
 };
-use crate::{base::ids::ColumnId, catalog::dump_tools::sees_virtual_columns};
+use crate::{
+    base::ids::{ColumnId, TableId},
+    catalog::{dump_tools::sees_virtual_columns, publication},
+};
 
 /// Defaults are no objects of their own here. Their oids are computed, and lie in a range of this size from three times it.
 const DEFAULT_OIDS: u32 = 1 << 29;
@@ -24,6 +27,13 @@ fn attributes(viewer: &Viewer<'_>) -> Vec<Row> {
     class::all(viewer).iter().flat_map(of_class).collect()
 }
 
+/// See [`publication::REPLICATION_CONNECTION`].
+fn is_copied_by_subscriber(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) -> bool {
+    let Some(table) = viewer.catalog.table(TableId(class.oid)) else { return false };
+    viewer.context.setting(publication::REPLICATION_CONNECTION).is_some()
+        && publication::sends_column(viewer.catalog, table, attribute.number - 1)
+}
+
 fn attribute(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) -> Row {
     let (declared, column) = (attribute.declared, attribute.column);
     let data_type = declared.data_type;
@@ -31,6 +41,7 @@ fn attribute(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) 
     let relation = class.object().filter(|_| class.has_row_type());
     let grants = relation.and_then(|it| viewer.catalog.column_acl(it, ColumnId(attribute.number as u16 - 1)));
     let is_virtual = column.is_some_and(|column| column.is_virtual) && sees_virtual_columns(viewer.dump_tool());
+    let is_generated = attribute.is_generated() && !is_copied_by_subscriber(viewer, class, attribute);
     let row = row! {
         attrelid: class.oid,
         attname: &*attribute.name,
@@ -47,7 +58,7 @@ fn attribute(viewer: &Viewer<'_>, class: &Class<'_>, attribute: &Attribute<'_>) 
         attnotnull: attribute.is_not_null() || matches!(class.source, Source::Sequence(_)),
         atthasdef: attribute.expression.is_some(),
         attidentity: identity,
-        attgenerated: if !attribute.is_generated() { "" } else if is_virtual { "v" } else { "s" },
+        attgenerated: if !is_generated { "" } else if is_virtual { "v" } else { "s" },
         attislocal: true,
         attcollation: crate::catalog::collation::oid_of_type(viewer.catalog, data_type),
         attacl: grants.map(|list| acl::items(viewer.context, list)),

@@ -24,7 +24,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::Catalog,
+    catalog::{Catalog, publication::REPLICATION_CONNECTION},
     coordinator::{
         execution::{query::kept::Kept, views::slot_views::lsn_text},
         state::{
@@ -94,6 +94,7 @@ impl<'a> ReplicationCommands<'a> {
         require_replication(&connection.catalog(), connection.login.role)
             .inspect_err(|error| connection.core.audit(&connection.event(AuditKind::Denied, error.message())))?;
         connection.activity.is_replication.set(true);
+        session.connection.settings.show_as(REPLICATION_CONNECTION, "on");
         session.replication = Some(Box::default());
         Ok(())
     }
