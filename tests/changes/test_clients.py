@@ -21,9 +21,10 @@ ALTER TABLE whole REPLICA IDENTITY FULL;
 CREATE TABLE coded (id int PRIMARY KEY, code text NOT NULL UNIQUE, v int);
 ALTER TABLE coded REPLICA IDENTITY USING INDEX coded_code_key;
 CREATE TABLE part (id int PRIMARY KEY, secret text, shown text);
+CREATE TABLE sized (size numeric PRIMARY KEY);
 CREATE TABLE late (id int PRIMARY KEY, moods mood[]);
 """
-PUBLICATION = "CREATE PUBLICATION p FOR TABLE t, typed, whole, coded, part (id, shown) WHERE (id > 0)"
+PUBLICATION = "CREATE PUBLICATION p FOR TABLE t, typed, whole, coded, sized, part (id, shown) WHERE (id > 0)"
 # Each is a transaction whose changes both servers send in the same order.
 CHANGES = [
     "INSERT INTO t VALUES (1, 'é')",
@@ -38,6 +39,9 @@ CHANGES = [
     "INSERT INTO coded VALUES (1, 'a', 1)",
     "UPDATE coded SET v = 2",
     "DELETE FROM coded",
+    "INSERT INTO sized VALUES (1.0)",
+    "UPDATE sized SET size = 1.00",
+    "UPDATE sized SET size = size",
     "INSERT INTO part VALUES (1, 'secret', 'shown'), (-1, 'filtered', 'out')",
     "INSERT INTO late VALUES (1, '{sad}')",
     "INSERT INTO whole VALUES (2, 'c')",

@@ -7,23 +7,9 @@ use super::{
 };
 use crate::{
     Result,
-    base::types::{DataType, TypeKind},
     cli::pg::{Connection, identifier, literal},
 };
 use std::rc::Rc;
-
-/// The usual types of keys whose equal values are identical, unlike 1.0 and 1.00.
-const EXACT_TYPES: [TypeKind; 9] = [
-    TypeKind::Int2,
-    TypeKind::Int4,
-    TypeKind::Int8,
-    TypeKind::Text,
-    TypeKind::Varchar,
-    TypeKind::Uuid,
-    TypeKind::Date,
-    TypeKind::Timestamp,
-    TypeKind::Timestamptz,
-];
 
 /// A column of the stream.
 struct Column {
@@ -31,8 +17,6 @@ struct Column {
     name: String,
     type_name: String,
     is_generated: bool,
-    /// It has one of [`EXACT_TYPES`].
-    is_exact: bool,
     /// Part of the key by which rows are found.
     is_key: bool,
     /// The first column of a B-tree index in the target.
@@ -90,7 +74,6 @@ impl Mapping {
                 name: identifier(name),
                 type_name: type_name.clone(),
                 is_generated: copied.is_generated,
-                is_exact: EXACT_TYPES.iter().any(|kind| DataType::of(*kind).oid() == sent.data_type.0),
                 is_key: if uses_primary { is_primary == "t" } else { sent.is_key && !relation.has_full_identity },
                 is_indexed: is_indexed == "t",
             });
@@ -109,11 +92,10 @@ impl Mapping {
             Change::Insert(row) => self.insert(row, parameters)?,
             Change::Delete(row) => format!("DELETE FROM {target} WHERE {}", self.condition(row, parameters)?),
             Change::Update { old, new } => {
-                let (has_old, old, mut assignments) = (old.is_some(), old.as_ref().unwrap_or(new), Vec::new());
+                let (old, mut assignments) = (old.as_ref().unwrap_or(new), Vec::new());
                 for ((column, value), before) in self.pairs(new)?.zip(old) {
                     // An assignment to the key would take the slower path of a row that moves.
-                    let is_same_key = column.is_key && value == before && (has_old || column.is_exact);
-                    let stays = *value == Value::Unchanged || is_same_key;
+                    let stays = *value == Value::Unchanged || column.is_key && value == before;
                     if !stays && !column.is_generated {
                         assignments.push(format!("{} = {}", column.name, parameters.add(value)?));
                     }

@@ -9,7 +9,7 @@ use crate::{
         binary,
         hash::{self, HashMap},
         ids::{SchemaId, TableId},
-        text,
+        row, text,
         time::Timestamp,
         types::{DataType, DeclaredType, Types, user_element_oid},
         value::Value,
@@ -234,7 +234,15 @@ impl Relation {
 
     /// Whether an update must say which row it changes, because the new row does not.
     fn needs_old_row(&self, old: &[Value], new: &[Value]) -> bool {
-        self.is_full || self.columns.iter().any(|it| it.is_key && old.get(it.position) != new.get(it.position))
+        self.is_full || self.key_of(old) != self.key_of(new)
+    }
+
+    /// The replica identity as a stored row. Unlike the values, these bytes tell 1.0 from 1.00.
+    fn key_of(&self, values: &[Value]) -> Vec<u8> {
+        let keys = self.columns.iter().filter(|it| it.is_key);
+        let (key, types): (Vec<Value>, Vec<DataType>) =
+            keys.filter_map(|it| Some((values.get(it.position)?.clone(), it.data_type))).unzip();
+        row::encode(0, &key, &types)
     }
 }
 
