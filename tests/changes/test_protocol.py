@@ -162,7 +162,10 @@ def check_surplus(node: Node, other: Node) -> None:
     reader.stop()
     assert commit - 64 < confirmed(node) <= commit
     # Debezium resumes from a row's LSN, but not from one below restart_lsn.
-    assert lsn(node.value("SELECT restart_lsn::text FROM pg_replication_slots")) <= row
+    restart = "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = '{}'"
+    node.sql("SELECT pg_create_logical_replication_slot('later', 'pgoutput')")
+    assert lsn(node.value(restart.format("s"))) <= row < lsn(node.value(restart.format("later")))
+    node.sql("SELECT pg_drop_replication_slot('later')")
 
     reader.start("s", after=last - 1)
     assert kinds(reader.until(end)) == "BRIC"

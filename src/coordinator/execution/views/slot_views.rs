@@ -21,9 +21,15 @@ use crate::{
 };
 use serde_json::json;
 
-/// The `restart_lsn` of a valid slot: the year 2000. Debezium refuses to resume from an LSN below it, and the LSN that it has stored can
-/// be below the confirmed position, since that of a row is below its commit's, and an idle slot advances by itself.
-const RESTART_MILLIS: u64 = 946_684_800_000;
+/// How far below its position the rows of a transaction begin: 15.5 ms. Commits are near the start of a millisecond, so a row
+/// hardly ever has the LSN of one.
+pub const ROWS_BELOW: u64 = 31 << 21;
+
+/// The least LSN that a slot can have sent. Debezium refuses to resume from an LSN below it, and so notices a slot that was created
+/// anew. The confirmed position would be too high: Debezium stores the LSN of a row, and an idle slot advances by itself.
+fn restart_lsn(slot: &SlotStatus) -> Value {
+    lsn(Timestamp(slot.created.0.saturating_sub(ROWS_BELOW)))
+}
 
 /// A position as a `pg_lsn`.
 pub fn lsn(position: Timestamp) -> Value {
@@ -55,7 +61,7 @@ fn slot_row(core: &Core, slot: &SlotStatus) -> Row {
         temporary: slot.is_temporary,
         active: slot.holder.is_some(),
         active_pid: pid(slot),
-        restart_lsn: is_valid.then(|| lsn(Timestamp::from_millis(RESTART_MILLIS))),
+        restart_lsn: is_valid.then(|| restart_lsn(slot)),
         confirmed_flush_lsn: lsn(slot.confirmed),
         wal_status: if is_valid { "reserved" } else { "lost" },
         safe_wal_size: is_valid.then(|| bytes_max.saturating_sub(slot.retained_bytes)),

@@ -8,14 +8,12 @@
 
 use crate::{
     base::{sqlstate::SqlState, time::Timestamp},
+    coordinator::execution::views::slot_views::ROWS_BELOW,
     error::{Error, Result},
 };
 
 /// More than a client adds to the LSN of a Begin, a Commit or a keepalive when it confirms it.
 pub const OVERSHOOT_MAX: u64 = 64;
-/// How far below its position the rows of a transaction begin: 15.5 ms. Commits are near the start of a millisecond, so a row
-/// hardly ever has the LSN of one.
-const ROWS_BELOW: u64 = 31 << 21;
 
 pub fn begin_lsn(commit: Timestamp) -> u64 {
     commit.0.saturating_sub(OVERSHOOT_MAX)

@@ -56,6 +56,8 @@ pub struct SlotStatus {
     /// `None` for a slot of all databases.
     pub database: Option<DatabaseId>,
     pub is_temporary: bool,
+    /// Its first position.
+    pub created: Timestamp,
     pub confirmed: Timestamp,
     pub sent: Timestamp,
     pub invalidation: Option<Invalidation>,
@@ -87,6 +89,7 @@ pub fn list(kv: &Kv) -> Boxed<'_, Result<Vec<SlotStatus>>> {
             SlotStatus {
                 database: slot.database,
                 is_temporary: slot.owner.is_some(),
+                created: slot.created,
                 confirmed: slot.confirmed.at,
                 sent: slot.sent,
                 invalidation,
