@@ -65,6 +65,14 @@ def change_and_finish(shop: Replication, follower: Process) -> str:
     return output
 
 
+def has_keepalive(process: Process) -> bool:
+    """Whether the kernel probes one of its idle connections."""
+    folder = Path(f"/proc/{process.child.pid}")
+    sockets = {os.readlink(file) for file in (folder / "fd").iterdir()}
+    rows = map(str.split, (folder / "net/tcp").read_text().splitlines()[1:])
+    return any(row[5].startswith("02:") and f"socket:[{row[9]}]" in sockets for row in rows)
+
+
 def from_postgresql(servers: Servers) -> None:
     shop = Replication(servers, servers.postgres(), servers.node(cores=2), "shop")
     shop.create(SHOP, "ENCODING LATIN1 TEMPLATE template0").on_source("""
@@ -76,6 +84,7 @@ def from_postgresql(servers: Servers) -> None:
         INSERT INTO parts VALUES (1, 'a'), (2, 'b'), (11, 'c')""")
     follower = shop.follow()
     assert_says(follower.output(), "table public.parts: it becomes one table")
+    follower.wait_for("TCP keepalive", lambda: has_keepalive(follower))
     shop.on_source("UPDATE parts SET id = 12 WHERE id = 2; TRUNCATE part1; INSERT INTO parts VALUES (3, 'd')")
     # None of these is a change of the schema.
     for statement in ["VACUUM FULL ANALYZE customers", "REINDEX TABLE CONCURRENTLY ranks"]:

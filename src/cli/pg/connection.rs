@@ -10,6 +10,7 @@ use crate::{
         login,
         stream::{self, Stream},
     },
+    env::Keepalive,
 };
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
@@ -449,6 +450,8 @@ fn connect(target: &Target) -> io::Result<TcpStream> {
     }
     let stream = outcome?;
     stream.set_nodelay(true)?;
+    // A statement may be silent for hours, so only the kernel can tell that the server has vanished.
+    Keepalive::default().apply(&stream)?;
     stream.set_read_timeout(Some(target.connect_timeout))?;
     Ok(stream)
 }

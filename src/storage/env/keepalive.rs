@@ -25,7 +25,8 @@ impl Default for Keepalive {
 }
 
 impl Keepalive {
-    pub(super) fn apply(self, socket: &impl AsRawFd) -> io::Result<()> {
+    /// Turns the probes on for a socket.
+    pub fn apply(self, socket: &impl AsRawFd) -> io::Result<()> {
         set_option(socket, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, self.idle_seconds)?;
         set_option(socket, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, self.interval_seconds)?;
         set_option(socket, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, self.count)?;
