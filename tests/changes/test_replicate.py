@@ -81,11 +81,20 @@ def from_postgresql(servers: Servers) -> None:
         CREATE TABLE part1 PARTITION OF parts FOR VALUES FROM (0) TO (10);
         CREATE TABLE part2 (note text CONSTRAINT parts_note_check CHECK (note <> ''), id int NOT NULL);
         ALTER TABLE parts ATTACH PARTITION part2 DEFAULT;
-        INSERT INTO parts VALUES (1, 'a'), (2, 'b'), (11, 'c')""")
+        INSERT INTO parts VALUES (1, 'a'), (2, 'b'), (11, 'c');
+        CREATE TABLE parted (id int, "it's" text) PARTITION BY HASH ("it's", id);
+        CREATE TABLE parted0 PARTITION OF parted FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+        CREATE TABLE parted1 PARTITION OF parted FOR VALUES WITH (MODULUS 4, REMAINDER 1);
+        CREATE TABLE parted3 PARTITION OF parted FOR VALUES WITH (MODULUS 4, REMAINDER 3);
+        ALTER TABLE parted0 REPLICA IDENTITY FULL;
+        ALTER TABLE parted1 REPLICA IDENTITY FULL;
+        ALTER TABLE parted3 REPLICA IDENTITY FULL;
+        INSERT INTO parted SELECT nullif(n % 400, 0), (ARRAY['', 'a ''b'])[n % 3] FROM generate_series(1, 1100) n""")
     follower = shop.follow()
     assert_says(follower.output(), "table public.parts: it becomes one table")
     follower.wait_for("TCP keepalive", lambda: has_keepalive(follower))
     shop.on_source("UPDATE parts SET id = 12 WHERE id = 2; TRUNCATE part1; INSERT INTO parts VALUES (3, 'd')")
+    shop.on_source("INSERT INTO parted SELECT generate_series(1, 9); TRUNCATE parted0, parted3")
     # None of these is a change of the schema.
     for statement in ["VACUUM FULL ANALYZE customers", "REINDEX TABLE CONCURRENTLY ranks"]:
         shop.on_source(statement)
@@ -93,6 +102,7 @@ def from_postgresql(servers: Servers) -> None:
         session.execute("CREATE TEMPORARY TABLE scratch (n int UNIQUE)")
         change_and_finish(shop, follower)
     shop.assert_same("SELECT * FROM parts")
+    shop.assert_same("SELECT * FROM parted")
 
 
 def from_distdb(servers: Servers) -> None:

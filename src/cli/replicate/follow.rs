@@ -5,7 +5,7 @@
 use super::{
     START_OVER,
     apply::Mapping,
-    is_transient,
+    hash_partition, is_transient,
     pgoutput::{Lsn, Message, malformed},
     pipeline::{Expected, Pipeline},
     refusal,
@@ -15,7 +15,7 @@ use super::{
     state::{self, Phase, State},
     tell,
 };
-use crate::{Error, Result, base::sqlstate::SqlState};
+use crate::{Result, base::sqlstate::SqlState};
 use indicatif::ProgressBar;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -97,7 +97,7 @@ impl Follower {
         let (mut stored_at, mut check_at) = (Instant::now(), Instant::now() + SCHEMA_INTERVAL);
         loop {
             if let Some(message) = self.stream.poll()? {
-                self.take(message)?;
+                self.take(message, source)?;
             }
             let has_arrived = goal.is_some_and(|goal| self.received >= goal);
             if self.is_within_transaction || !(has_arrived || self.is_due(stored_at)?) {
@@ -132,7 +132,7 @@ impl Follower {
         })
     }
 
-    fn take(&mut self, message: Message) -> Result<()> {
+    fn take(&mut self, message: Message, source: &mut Source) -> Result<()> {
         match (message, self.is_within_transaction) {
             (Message::Keepalive(_), true) => {}
             (Message::Keepalive(position), false) => self.received = self.received.max(position),
@@ -150,7 +150,7 @@ impl Follower {
                 self.batch()?.changes += 1;
                 self.mappings.get(&oid).ok_or_else(malformed)?.apply(&change, &mut self.pipeline)?;
             }
-            (Message::Truncate(oids), true) => self.truncate(&oids)?,
+            (Message::Truncate(oids), true) => self.truncate(&oids, source)?,
             _ => return Err(malformed()),
         }
         if self.pipeline.is_full() {
@@ -185,18 +185,18 @@ impl Follower {
         Ok(())
     }
 
-    fn truncate(&mut self, oids: &[u32]) -> Result<()> {
+    fn truncate(&mut self, oids: &[u32], source: &mut Source) -> Result<()> {
         self.batch()?.changes += 1;
         let (emptied, kept): (Vec<&Table>, _) = self.copied.tables.iter().partition(|table| oids.contains(&table.oid));
         let mut whole = BTreeSet::new();
         for table in emptied {
             if kept.iter().all(|other| other.target != table.target) {
                 whole.insert(table.target.as_str());
-                continue;
+            } else if let Some(bound) = &table.bound {
+                self.pipeline.push(&format!("DELETE FROM {} WHERE {bound}", table.target), &[], Expected::Success)?;
+            } else {
+                hash_partition::empty(table, &mut source.connection, &mut self.pipeline, &mut self.stream)?;
             }
-            let refused = || Error::unsupported(format!("TRUNCATE of the hash partition {}", table.name));
-            let bound = table.bound.as_ref().ok_or_else(|| refused().with_hint(START_OVER))?;
-            self.pipeline.push(&format!("DELETE FROM {} WHERE {bound}", table.target), &[], Expected::Success)?;
         }
         if whole.is_empty() {
             return Ok(());

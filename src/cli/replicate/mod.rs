@@ -8,6 +8,7 @@ mod compare;
 mod copy;
 mod finish;
 mod follow;
+mod hash_partition;
 mod pgoutput;
 mod pipeline;
 mod plan;
