@@ -99,6 +99,11 @@ impl Transactions {
         Ok(())
     }
 
+    /// Whether the tree is close to its limit of deleted ranges. The rest is for deletions that have begun.
+    pub fn has_many_ranges(&self) -> bool {
+        self.ranges() >= DELETED_RANGES_MAX / 4 * 3
+    }
+
     fn ranges(&self) -> usize {
         self.0.lsm.deleted_ranges() + self.0.state.borrow().pending.ranges()
     }

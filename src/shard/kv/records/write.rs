@@ -7,17 +7,21 @@ use crate::{
     base::{
         boxed::boxed,
         ids::{PartitionId, TabletId},
+        key::successor,
         limits::{RECORD_KEY_BYTES_MAX, TRANSACTION_BUFFER_BYTES_MAX},
         sqlstate::SqlState,
         time::Timestamp,
-        write::{Write, check_key_bytes, check_row_bytes},
+        write::{Write, WriteKind, check_key_bytes, check_row_bytes},
     },
     error::{Error, Result},
     kv::{Kv, Transaction, WriteBatch},
     rpc::calls::{self, CommitResult},
     txn::{Span, stale_snapshot},
 };
-use std::rc::Rc;
+use std::{ops::Range, rc::Rc};
+
+/// The rows that one read finds of a range that is deleted key by key.
+const DELETED_AT_ONCE: u32 = 1024;
 
 /// A key with its new value; `None` removes it.
 pub type Change<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -184,9 +188,23 @@ async fn try_write_unsynced(kv: &Kv, changes: &mut [EncodedChange<'_>], encoded:
 pub async fn replace_range_here(
     kv: &Kv,
     bucket: PartitionId,
-    (from, to): (&[u8], Option<&[u8]>),
+    bounds: (&[u8], Option<&[u8]>),
     changes: &[Change<'_>],
 ) -> Result<()> {
+    let mut retry = Retry::default();
+    while let Some(error) = try_replace_range(kv, bucket, bounds, changes).await? {
+        boxed(retry.after(kv, error)).await?;
+    }
+    Ok(())
+}
+
+/// `Some` has the error of a transaction, which another attempt may avoid.
+async fn try_replace_range(
+    kv: &Kv,
+    bucket: PartitionId,
+    (from, to): (&[u8], Option<&[u8]>),
+    changes: &[Change<'_>],
+) -> Result<Option<Error>> {
     let layout = writable_layout(kv)?;
     layout.check_ordered("deleting a range of keys")?;
     let span = Span { keyspace: layout.keyspace().id, positions: layout.positions(bucket)? };
@@ -201,7 +219,7 @@ pub async fn replace_range_here(
             .with_hint("Give the lesser key first; the other one is not part of the range."));
     }
     if to == Some(from) {
-        return write_here(kv, changes).await;
+        return write_here(kv, changes).await.map(|()| None);
     }
     let mut by_tablet = encode(kv, &layout, changes, Scope::ThisCore)?;
     if by_tablet.iter().any(|(other, _)| *other != tablet.id) {
@@ -210,9 +228,48 @@ pub async fn replace_range_here(
             .with_hint("Write only keys of the same partition with it."));
     }
     let writes = by_tablet.pop().map(|(_, writes)| writes).unwrap_or_default();
-    let deleted =
-        tablet.transactions.delete_range(layout.range(bucket, from, to), writes, &span, &layout.tables()).await;
-    deleted.map_err(|failure| tablet.error(failure))
+    let keys = layout.range(bucket, from, to);
+    // A slot that lags keeps the tree from forgetting ranges, perhaps for days.
+    if tablet.transactions.has_many_ranges() && kv.router().topology().settings.slots.generation().is_some() {
+        return Ok(boxed(replace_key_by_key(kv, &layout, tablet.id, &span, keys, writes)).await.err());
+    }
+    let deleted = tablet.transactions.delete_range(keys, writes, &span, &layout.tables()).await;
+    deleted.map(|()| None).map_err(|failure| tablet.error(failure))
+}
+
+/// Deletes the rows that a range has in a current snapshot, and then makes the writes, in one transaction.
+async fn replace_key_by_key(
+    kv: &Kv,
+    layout: &RecordLayout,
+    tablet: TabletId,
+    span: &Span,
+    keys: Range<Vec<u8>>,
+    writes: Vec<Write>,
+) -> Result<()> {
+    // The catalog that the layout was resolved in: nothing has waited since.
+    let mut batch = WriteBatch::new(kv.router().catalog(), layout.tables().to_vec());
+    let mut transaction = Transaction::begin_current(kv).await?;
+    let view = transaction.view();
+    transaction.begin_statement();
+    let sending = async {
+        let mut start = keys.start.clone();
+        loop {
+            let (end, owned) = (Some(keys.end.clone()), Some(span.clone()));
+            let page =
+                kv.router().call(tablet, calls::ScanRange { view, start, end, limit: DELETED_AT_ONCE, owned }).await?;
+            let Some((last, _)) = page.last() else { break };
+            start = successor(last);
+            batch.push_all(page.into_iter().map(|(key, _)| Write { key, kind: WriteKind::Delete }))?;
+            transaction.send(&mut batch, None, Some(RETRY_TIME_MAX)).await?;
+        }
+        batch.push_all(writes)?;
+        transaction.send(&mut batch, None, Some(RETRY_TIME_MAX)).await
+    };
+    if let Err(error) = sending.await {
+        transaction.rollback().await;
+        return Err(error);
+    }
+    transaction.commit().await
 }
 
 /// Refuses a value that is longer than this node stores (54000).
