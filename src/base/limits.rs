@@ -249,6 +249,10 @@ pub const AUTO_SPLIT_BYTES_MIN: u64 = 256;
 pub const AUTO_SPLIT_OPS: u64 = 10_000;
 /// The default of the setting `op-log-bytes`: what a core keeps for multi-leader replicas that are behind.
 pub const OP_LOG_BYTES: u64 = 1 << 30;
+/// The default of the setting `slot-retention`.
+pub const SLOT_RETENTION_SECONDS: u64 = 86_400;
+/// The default of the setting `slot-bytes`.
+pub const SLOT_BYTES: u64 = 64 << 30;
 /// The default of the setting `anti-entropy-interval`.
 pub const ANTI_ENTROPY_SECONDS: u64 = 86_400;
 /// The default rate at which a node verifies its SSTables in the background.

@@ -5,12 +5,12 @@ use crate::{
     Error, Result,
     base::{
         limits::{
-            ANTI_ENTROPY_SECONDS, AUTO_SPLIT_BYTES, AUTO_SPLIT_OPS, OP_LOG_BYTES, SCRUB_BYTES_PER_SECOND, SPLIT_BYTES,
+            ANTI_ENTROPY_SECONDS, AUTO_SPLIT_BYTES, AUTO_SPLIT_OPS, OP_LOG_BYTES, SCRUB_BYTES_PER_SECOND, SLOT_BYTES,
+            SLOT_RETENTION_SECONDS, SPLIT_BYTES,
         },
         sqlstate::SqlState,
     },
     config,
-    node::slots,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use indicatif::HumanBytes;
@@ -165,8 +165,8 @@ impl Name {
             }
             (Name::HotSpotInterval, None) | (Name::ScrubRate, Some(0)) => "off".into(),
             (Name::HistoryRetention, seconds) => format!("{} s", seconds.unwrap_or(0)),
-            (Name::SlotRetention, seconds) => format!("{} s", seconds.unwrap_or(slots::RETENTION_SECONDS)),
-            (Name::SlotBytes, bytes) => HumanBytes(bytes.unwrap_or(slots::RETENTION_BYTES)).to_string(),
+            (Name::SlotRetention, seconds) => format!("{} s", seconds.unwrap_or(SLOT_RETENTION_SECONDS)),
+            (Name::SlotBytes, bytes) => HumanBytes(bytes.unwrap_or(SLOT_BYTES)).to_string(),
             (Name::ScrubRate, bytes) => format!("{}/s", HumanBytes(bytes.unwrap_or(SCRUB_BYTES_PER_SECOND))),
             (Name::ScrubInterval, None) => "nine times the last pass, at least 20 s".into(),
             (_, None) => "not set: each node uses its startup option".into(),

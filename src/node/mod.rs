@@ -103,7 +103,7 @@ mod security;
 mod serial_values;
 #[doc(hidden)]
 pub mod serve;
-pub(crate) mod slots;
+mod slots;
 mod table_rows;
 mod tables;
 mod transaction;

@@ -1,7 +1,5 @@
 //! The node's part in replication slots: their metrics, and their invalidation after a restore.
 
-pub use crate::cluster::slots::{RETENTION_BYTES, RETENTION_SECONDS};
-
 use super::folder::Identity;
 use crate::{
     error::Result,

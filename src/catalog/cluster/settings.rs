@@ -5,8 +5,8 @@ use crate::{
     base::{
         limits::{
             ANTI_ENTROPY_SECONDS, AUTO_SPLIT_BYTES, AUTO_SPLIT_BYTES_MIN, AUTO_SPLIT_OPS, OP_LOG_BYTES,
-            REPLACE_AFTER_SECONDS, SCRUB_BYTES_PER_SECOND, SPLIT_BYTES, SPLIT_BYTES_MIN, TABLETS_PER_CORE,
-            TRANSFER_BYTES_PER_SECOND_MIN,
+            REPLACE_AFTER_SECONDS, SCRUB_BYTES_PER_SECOND, SLOT_BYTES, SLOT_RETENTION_SECONDS, SPLIT_BYTES,
+            SPLIT_BYTES_MIN, TABLETS_PER_CORE, TRANSFER_BYTES_PER_SECOND_MIN,
         },
         sqlstate::SqlState,
     },
@@ -154,12 +154,12 @@ impl Settings {
 
     /// How far a replication slot may lag.
     pub fn slot_retention(&self) -> std::time::Duration {
-        std::time::Duration::from_secs(self.slot_retention.unwrap_or(super::slots::RETENTION_SECONDS))
+        std::time::Duration::from_secs(self.slot_retention.unwrap_or(SLOT_RETENTION_SECONDS))
     }
 
     /// By how much a node's data may grow after a slot's position.
     pub fn slot_bytes(&self) -> u64 {
-        self.slot_bytes.unwrap_or(super::slots::RETENTION_BYTES)
+        self.slot_bytes.unwrap_or(SLOT_BYTES)
     }
 
     /// The quota of a core's op logs.

@@ -5,10 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// The index of the system storage that has the slots, by name.
 pub const INDEX: IndexId = IndexId(36);
-/// The default of the setting `slot_retention`.
-pub const RETENTION_SECONDS: u64 = 86_400;
-/// The default of the setting `slot_bytes`.
-pub const RETENTION_BYTES: u64 = 64 << 30;
 
 /// Whether nodes keep old versions for slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
