@@ -132,6 +132,8 @@ def check_positions(node: Node, other: Node) -> None:
     for message in first[:5]:
         reader.confirm(message.lsn + 1 + len(message.body))
     reader.stop()
+    size = sum(31 + len(message.body) for message in first)
+    assert other.sql("SELECT total_txns, total_bytes, spill_txns FROM pg_stat_replication_slots") == [(2, size, 0)]
     reader = streaming(other)
     assert [message.lsn for message in reader.until(end)] == [message.lsn for message in first]
     reader.stop()

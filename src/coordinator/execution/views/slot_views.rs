@@ -45,7 +45,7 @@ pub async fn postgres_rows(core: &Core, viewer: &Viewer<'_>, view: &str) -> Resu
     let row = |slot: &SlotStatus| match view {
         "pg_replication_slots" => Some(slot_row(core, slot)),
         "pg_stat_replication" => reader_row(viewer, slot),
-        _ => Some(row! { slot_name: &slot.name }),
+        _ => Some(totals_row(slot)),
     };
     Ok(slots::list(core.shard.kv()).await?.iter().filter_map(row).collect())
 }
@@ -71,6 +71,21 @@ fn slot_row(core: &Core, slot: &SlotStatus) -> Row {
         invalidation_reason: slot.invalidation.map(|it| if it == Invalidation::TooOld { "idle_timeout" } else { "wal_removed" }),
         failover: true,
         synced: false,
+    }
+}
+
+/// Uncommitted transactions are never decoded, so none is spilled or streamed.
+fn totals_row(slot: &SlotStatus) -> Row {
+    row! {
+        slot_name: &slot.name,
+        spill_txns: 0,
+        spill_count: 0,
+        spill_bytes: 0,
+        stream_txns: 0,
+        stream_count: 0,
+        stream_bytes: 0,
+        total_txns: slot.totals.transactions,
+        total_bytes: slot.totals.bytes,
     }
 }
 

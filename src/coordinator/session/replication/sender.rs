@@ -152,6 +152,7 @@ impl Rounds {
         while messages.bytes.len() < BATCH_BYTES {
             let event = stream.next().await;
             slot.check()?;
+            let (length, is_commit) = (messages.bytes.len(), matches!(event, Ok(Event::Commit(_))));
             match event? {
                 Event::Begin { timestamp, catalog } => {
                     (messages.clock, *pause) = (env.wall_micros() - UNIX_TO_2000_MICROS, PAUSE_MIN);
@@ -171,6 +172,7 @@ impl Rounds {
                     break;
                 }
             }
+            slot.count(u64::from(is_commit), (messages.bytes.len() - length) as u64);
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ mod status;
 
 pub use holder::{Client, Holder, TemporarySlot, TemporarySlots};
 pub use reader::{SlotReader, acquire};
-pub use status::{Invalidation, SlotStatus, list};
+pub use status::{Invalidation, SlotStatus, SlotTotals, list};
 
 use super::{Kv, history::sampler::seal, outcomes::with_retries};
 use crate::{
@@ -139,6 +139,7 @@ async fn try_create(kv: &Kv, new: &NewSlot, tried: &RefCell<Vec<Timestamp>>) -> 
         restarts: hold.restarts(),
         confirmed: table.ledger.present(position, now),
         sent: position,
+        totals: SlotTotals::default(),
         owner: temporary.as_ref().map(|guard| Holder::new(kv, &guard.0, new.client.clone())),
         reader: None,
         used_micros: now,

@@ -4,7 +4,7 @@
 //! A reader that cannot read the row gives up before the keeper hands the slot to another.
 
 use super::{
-    Client, Holder, change_hold, once_released, require_free,
+    Client, Holder, SlotTotals, change_hold, once_released, require_free,
     rows::{Slot, SlotTable, conflict, missing},
     sealed_snapshot,
 };
@@ -42,6 +42,7 @@ struct Lease {
     slot: Slot,
     confirmed: Cell<Timestamp>,
     sent: Cell<Timestamp>,
+    totals: Cell<SlotTotals>,
     renewed: Cell<Duration>,
     failure: OnceCell<Error>,
     is_released: Cell<bool>,
@@ -91,8 +92,9 @@ async fn try_acquire(
     (slot.sent, slot.used_micros, slot.reader) = (slot.confirmed.at, reader.since_micros, Some(reader));
     table.commit(vec![slot.put()?]).await?;
     let (confirmed, sent, renewed) = (Cell::new(slot.confirmed.at), Cell::new(slot.sent), Cell::new(began));
+    let totals = Cell::new(slot.totals);
     let (failure, is_released, ended) = Default::default();
-    Ok((Lease { kv: kv.clone(), slot, confirmed, sent, renewed, failure, is_released, ended }, registration))
+    Ok((Lease { kv: kv.clone(), slot, confirmed, sent, totals, renewed, failure, is_released, ended }, registration))
 }
 
 impl SlotReader {
@@ -104,6 +106,12 @@ impl SlotReader {
     /// Notes how far the stream has been sent, for the system views.
     pub fn sent(&self, position: Timestamp) {
         self.lease.sent.set(self.lease.sent.get().max(position));
+    }
+
+    /// Adds to what has been sent, for the system views.
+    pub fn count(&self, transactions: u64, bytes: u64) {
+        let old = self.lease.totals.get();
+        self.lease.totals.set(SlotTotals { transactions: old.transactions + transactions, bytes: old.bytes + bytes });
     }
 
     /// Releases the changes up to a position, or up to the present if that is earlier.
@@ -180,7 +188,7 @@ impl Lease {
     /// Checks the row, and writes it if there is news.
     async fn renew(&self, releases: bool) -> Result<()> {
         let (env, name) = (self.kv.router().env(), &self.slot.name);
-        let (began, confirmed, sent) = (env.now(), self.confirmed.get(), self.sent.get());
+        let (began, confirmed, sent, totals) = (env.now(), self.confirmed.get(), self.sent.get(), self.totals.get());
         let mut table = SlotTable::open(&self.kv).await?;
         let slot = table.get(name).await?.filter(|slot| slot.created == self.slot.created);
         let mut slot = slot.ok_or_else(|| self.fail(missing(name)))?;
@@ -190,13 +198,13 @@ impl Lease {
             return if releases && slot.confirmed.at >= confirmed { Ok(()) } else { Err(self.fail(self.lapsed())) };
         }
         self.renewed.set(began);
-        if !releases && (slot.confirmed.at, slot.sent) == (confirmed, sent) {
+        if !releases && (slot.confirmed.at, slot.sent, slot.totals) == (confirmed, sent, totals) {
             return Ok(());
         }
         if confirmed > slot.confirmed.at {
             slot.confirmed = table.ledger.mark_of(confirmed, table.present);
         }
-        (slot.sent, slot.used_micros) = (sent, env.wall_micros());
+        (slot.sent, slot.totals, slot.used_micros) = (sent, totals, env.wall_micros());
         slot.reader.take_if(|_| releases);
         table.commit(vec![slot.put()?]).await
     }

@@ -1,7 +1,7 @@
 //! The stored slots, and the transaction that reads and changes them.
 
 use super::{
-    Invalidation,
+    Invalidation, SlotTotals,
     holder::Holder,
     ledger::{Ledger, Mark},
 };
@@ -37,6 +37,8 @@ pub(super) struct Slot {
     pub restarts: u64,
     pub confirmed: Mark,
     pub sent: Timestamp,
+    #[serde(default)]
+    pub totals: SlotTotals,
     /// The session of a temporary slot.
     pub owner: Option<Holder>,
     pub reader: Option<Holder>,

@@ -49,6 +49,13 @@ impl Invalidation {
     }
 }
 
+/// What a slot's readers have been sent. A transaction that is sent again counts again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotTotals {
+    pub transactions: u64,
+    pub bytes: u64,
+}
+
 /// A slot as it is stored, which may be a second behind its reader.
 #[derive(Clone, Debug)]
 pub struct SlotStatus {
@@ -60,6 +67,7 @@ pub struct SlotStatus {
     pub created: Timestamp,
     pub confirmed: Timestamp,
     pub sent: Timestamp,
+    pub totals: SlotTotals,
     pub invalidation: Option<Invalidation>,
     /// The age of the confirmed position. Like the bytes, it is zero once the slot is invalid.
     pub lag: Duration,
@@ -92,6 +100,7 @@ pub fn list(kv: &Kv) -> Boxed<'_, Result<Vec<SlotStatus>>> {
                 created: slot.created,
                 confirmed: slot.confirmed.at,
                 sent: slot.sent,
+                totals: slot.totals,
                 invalidation,
                 lag: slot.lag(until),
                 retained_bytes: slot.retained_bytes(until),
