@@ -34,9 +34,9 @@ pub fn parse_ttl(written: &str) -> Result<(Interval, Duration)> {
         Some(Duration::from_secs(days * DAY_SECONDS) + Duration::from_micros(u64::try_from(it.micros).ok()?))
     };
     // An interval without a unit is in seconds, which would delete nearly everything if days were meant.
-    let lacks_unit = written.replace('@', "").trim().parse().is_ok_and(|number: f64| number != 0.0);
+    let has_unit = written.contains(|c: char| c.is_ascii_alphabetic() || c == ':');
     if let Ok(Value::Interval(interval)) = text::parse(written, DataType::of(TypeKind::Interval))
-        && let Some(length) = length(interval).filter(|length| *length <= TTL_MAX && !lacks_unit)
+        && let Some(length) = length(interval).filter(|length| *length <= TTL_MAX && (has_unit || interval.micros == 0))
     {
         return Ok((interval, length));
     }
