@@ -104,9 +104,11 @@ fn operand(binder: &mut Binder<'_>, time: SystemTime<'_>) -> Result<Expr> {
     let bound = binder.expression(time.tree, Scope { namespace: &Namespace::default(), clause: Clause::FromFunction });
     binder.around = around;
     let bound = binder.settle(bound?, time.span)?;
-    match bound.data_type().kind {
-        TypeKind::Text | TypeKind::Varchar | TypeKind::Interval | TypeKind::Timestamptz => Ok(bound),
-        TypeKind::Timestamp | TypeKind::Date => binder.implicit(bound, DataType::of(TypeKind::Timestamptz), time.span),
+    match (bound.data_type().kind, bound.data_type().array) {
+        (TypeKind::Text | TypeKind::Varchar | TypeKind::Interval | TypeKind::Timestamptz, false) => Ok(bound),
+        (TypeKind::Timestamp | TypeKind::Date, false) => {
+            binder.implicit(bound, DataType::of(TypeKind::Timestamptz), time.span)
+        }
         _ => {
             let message = format!("argument of AS OF SYSTEM TIME cannot be of type {}", bound.data_type());
             Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint("Give a timestamp, an interval or text."))

@@ -43,6 +43,7 @@ PREPARE p AS SELECT n FROM t @ $1; EXECUTE p ('-1s'); EXECUTE p ('#') => 1
 PREPARE p (timestamptz) AS SELECT n FROM t @ $1; EXECUTE p (now() - interval '20s') => 1
 SET plan_cache_mode = force_generic_plan; PREPARE p AS SELECT n FROM t @ $1::interval; EXECUTE p ('-20s') => 1
 PREPARE p (int) AS SELECT n FROM t @ $1 => 42804
+PREPARE p (text[]) AS SELECT n FROM t @ $1 => 42804
 PREPARE p AS SELECT n FROM t @ $1; EXECUTE p (NULL) => 22023
 PREPARE p AS SELECT n FROM gone @ $1 => 42P01
 PREPARE p AS SELECT n FROM wider @ $1; EXECUTE p ('#') => 1
