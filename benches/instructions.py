@@ -79,6 +79,7 @@ def measure(workload: Workload, pid: int, name: str, runs: int, idle: Profile) -
     def of_runs(count: int) -> Profile:
         return undisturbed(workload.folder, pid, lambda attempt: workload.run(name, count, count + attempt), idle)
 
+    workload.prepare(name)
     workload.run(name, runs // 2, 0)
     short, long = of_runs(SHORT_RUNS), of_runs(SHORT_RUNS + runs)
     long.subtract(short)

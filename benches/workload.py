@@ -93,12 +93,19 @@ class Workload:
         """A memtable zeroes its lookup tables once, after its first few hundred rows. A short run must not pay for that."""
         self.sql("INSERT INTO ins SELECT -n, '' FROM generate_series(1, 1000) n")
 
+    def loadtest(self, command: str, name: str, *flags: str) -> None:
+        url = f"distdb://127.0.0.1:{self.port + 2}?certs={self.folder / 'certs'}&name=bench"
+        run(Path(self.binary).with_name("loadtest"), command, DRIVER[name], url, *flags)
+
+    def prepare(self, name: str) -> None:
+        """Loading the records in every run would cost more each time, and the short run would not cancel that."""
+        if name in DRIVER:
+            self.loadtest("load", name, "--rows=1000")
+
     def run(self, name: str, runs: int, seed: int) -> None:
         if name in DRIVER:
-            url = f"distdb://127.0.0.1:{self.port + 2}?certs={self.folder / 'certs'}&name=bench"
             flags = [f"--clients={IN_FLIGHT}", f"--operations={runs * IN_FLIGHT}", f"--seed={seed}"]
-            flags += ["--rows=1000", "--no-verify", "--no-lease", "--no-cpu-time"]
-            run(Path(self.binary).with_name("loadtest"), DRIVER[name], url, *flags)
+            self.loadtest("run", name, *flags, "--no-verify", "--no-cpu-time")
         else:
             script = SCRIPTS[name]
             flags = [f"--protocol={script.protocol}", f"--random-seed={seed}"]
