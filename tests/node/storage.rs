@@ -41,10 +41,12 @@ fn an_emptied_queue_stops_costing_reads_with_vacuum_and_without() {
     client.batch_execute("VACUUM FULL jobs").unwrap();
     assert_eq!((skipped(client), figure(&node, "table_tombstones")), (0, 0));
 
+    let flushes = figure(&node, "flushes_total");
     client.batch_execute(fill).unwrap();
     client.batch_execute("DELETE FROM jobs WHERE id < 100000000").unwrap();
+    // Polls open behind the dead entries, so their steps do not show whether those are gone.
     let began = Instant::now();
-    while skipped(client) > 0 {
+    while skipped(client) > 0 || figure(&node, "flushes_total") == flushes || figure(&node, "table_tombstones") > 0 {
         assert!(began.elapsed() < Duration::from_secs(120), "the tombstones stay");
         thread::sleep(Duration::from_millis(200));
     }

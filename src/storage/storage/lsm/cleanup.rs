@@ -9,7 +9,11 @@
 //! After each cleanup the task rests, so that cleanups take at most a tenth of the time.
 
 use super::{engine::Engine, head::head_of, memtable::Sample, resident::storage_range, sample::bytes_of_key};
-use crate::{base::boxed::boxed, env::signal::Signal, error::Result};
+use crate::{
+    base::{boxed::boxed, time::Timestamp},
+    env::signal::Signal,
+    error::Result,
+};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -254,16 +258,17 @@ async fn clean(engine: &Engine, mut ranges: Ranges) -> Result<()> {
         free.sort();
         free.dedup();
         if !free.is_empty() {
-            compact(engine, free).await?;
+            compact(engine, free, newest).await?;
         }
         if is_all {
             return Ok(());
         }
     }
-    compact(engine, ranges).await
+    compact(engine, ranges, newest).await
 }
 
-async fn compact(engine: &Engine, ranges: Ranges) -> Result<()> {
+/// The horizon of the ranges has passed `until`.
+async fn compact(engine: &Engine, ranges: Ranges, until: Timestamp) -> Result<()> {
     let began = engine.env.now();
     let outcome = async {
         engine.seal();
@@ -272,6 +277,11 @@ async fn compact(engine: &Engine, ranges: Ranges) -> Result<()> {
     };
     let outcome = outcome.await;
     let cleanup = &engine.cleanup;
+    if outcome.is_ok() {
+        cleanup
+            .gaps
+            .note_cleanup(until, |start, end| ranges.iter().any(|(first, last)| **first < *end && *start <= **last));
+    }
     cleanup.ranges.take();
     cleanup.skipped.take();
     cleanup.skipped_max.take();

@@ -7,22 +7,24 @@
 //! seen decides, and the walk is one key ahead of what it shows.
 //!
 //! It jumps over the old versions in a memtable. Forward in an SSTable, it seeks past the rest after a few. It also seeks past the
-//! dead keys that earlier cursors have found (`gaps`, `survey`). If it skipped more dead entries than it found live ones, it reports
-//! the range to `cleanup` when it is dropped.
+//! dead keys that earlier cursors have found (`gaps`, `survey`), and opens behind those at the start of its range (`margin`). If it
+//! skipped more dead entries than it found live ones, it reports the range to `cleanup` when it is dropped.
 //!
 //! Invariant: every key is shown once at most; an error is final.
 
 mod gaps;
+mod margin;
+mod sources;
 mod survey;
 
 pub use gaps::Gaps;
+pub use sources::Range;
+pub(super) use sources::merge_of;
 pub use survey::Runs;
 
 use super::cleanup::{Cleanup, KEY_MAX};
 use super::deleted::Deleted;
-use super::file::Table;
-use super::memtable::MemoryCursor;
-use super::merge::{MemorySource, Merge, Source};
+use super::merge::{Merge, Source};
 use super::retention::{Resolution, Retention, View};
 use super::run::{Reading, Walk};
 use super::segment::Segment;
@@ -32,6 +34,7 @@ use super::version::Snapshot;
 use crate::base::time::Timestamp;
 use crate::error::{Error, Result};
 use gaps::Moment;
+use sources::is_beyond;
 use std::ops::Bound;
 use std::rc::Rc;
 use survey::{Progress, Survey};
@@ -58,9 +61,6 @@ pub enum Step {
     /// There are no more entries.
     End,
 }
-
-/// A range of user keys.
-pub type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// See the module.
 pub struct Cursor {
@@ -112,30 +112,33 @@ impl Cursor {
         snapshot: Rc<Snapshot>,
         (retention, cleanup, spare): (Rc<Retention>, Rc<Cleanup>, Rc<Spare>),
         view: View,
-        range: Range,
+        mut range: Range,
         direction: Direction,
         reading: Reading,
     ) -> Cursor {
         let forward = direction == Direction::Forward;
-        let merge = merge_of(&snapshot, &range, forward, reading, &spare);
         let deleted = match snapshot.deleted.is_empty() {
             true => Deleted::default(),
             false => snapshot.deleted.seen_in(&range, view.snapshot),
         };
         let has_passed_newer =
             !snapshot.deleted.is_empty() && !snapshot.deleted.seen_in(&range, Timestamp::MAX).is_empty();
-        let (origin, limit) = if forward { range } else { (range.1, range.0) };
         let reader = Moment { snapshot: view.snapshot, state: cleanup.gaps.state() };
+        let (mut survey, mut progress) = (Survey::new(reader, &snapshot.active, forward, spare), Progress::default());
+        let near = if forward { &mut range.0 } else { &mut range.1 };
+        let asked = survey.skip_first_gap(&cleanup.gaps, near, &mut progress);
+        let merge = merge_of(&snapshot, &range, forward, reading, &survey.spare);
+        let (near, limit) = if forward { range } else { (range.1, range.0) };
         Cursor {
             merge,
-            survey: Survey::new(reader, &snapshot.active, forward, spare),
+            survey,
             view,
             retention,
             deleted,
             limit,
-            origin,
+            origin: asked.unwrap_or(near),
             cleanup,
-            progress: Progress::default(),
+            progress,
             is_changing: false,
             direction,
             ended: false,
@@ -441,7 +444,7 @@ impl Cursor {
         let (gaps, mut dead) = (&self.cleanup.gaps, self.progress.skipped);
         self.cleanup.skipped_total.update(|total| total + dead);
         if self.survey.has_findings() {
-            self.survey.publish(gaps, &self.snapshot.active, self.progress, self.ended);
+            self.survey.publish(gaps, &self.snapshot, &self.origin, self.progress, self.ended);
             // Gaps free no space, and without writes only a cleanup does.
             if self.progress.saved > 0 && gaps.count_scan() {
                 dead += self.progress.saved.min(u32::MAX.into());
@@ -491,89 +494,5 @@ fn key_of(bound: &Bound<Vec<u8>>) -> Option<&[u8]> {
     match bound {
         Bound::Included(key) | Bound::Excluded(key) => Some(key),
         Bound::Unbounded => None,
-    }
-}
-
-fn is_empty((start, end): &Range) -> bool {
-    match (start, end) {
-        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-        (Bound::Included(start), Bound::Included(end)) => start > end,
-        (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => start >= end,
-    }
-}
-
-/// Whether a key lies behind the limit.
-#[inline]
-fn is_beyond(limit: &Bound<Vec<u8>>, key: &[u8], forward: bool) -> bool {
-    match limit {
-        Bound::Unbounded => false,
-        Bound::Included(limit) => {
-            if forward {
-                key > limit.as_slice()
-            } else {
-                key < limit.as_slice()
-            }
-        }
-        Bound::Excluded(limit) => {
-            if forward {
-                key >= limit.as_slice()
-            } else {
-                key <= limit.as_slice()
-            }
-        }
-    }
-}
-
-/// Where a walk over a range begins: at the first version at or after this, or, backward, at the last before it.
-fn target(range: &Range, forward: bool) -> Option<(&[u8], Timestamp)> {
-    let edge = if forward { &range.0 } else { &range.1 };
-    match (edge, forward) {
-        (Bound::Unbounded, _) => None,
-        (Bound::Included(key), true) | (Bound::Excluded(key), false) => Some((key, Timestamp::MAX)),
-        // Behind all versions of the key: there is none older than 0, which is never written.
-        (Bound::Excluded(key), true) | (Bound::Included(key), false) => Some((key, Timestamp::MIN)),
-    }
-}
-
-/// A merge of all that may hold keys of a range, aimed at its beginning.
-pub(super) fn merge_of(snapshot: &Snapshot, range: &Range, forward: bool, reading: Reading, spare: &Spare) -> Merge {
-    let mut merge = spare.merge();
-    if !is_empty(range) {
-        merge.restart(forward, |sources| add_sources(snapshot, range, forward, reading, spare, sources));
-    }
-    merge
-}
-
-fn add_sources(
-    snapshot: &Snapshot,
-    range: &Range,
-    forward: bool,
-    reading: Reading,
-    spare: &Spare,
-    sources: &mut Vec<Source>,
-) {
-    let target = target(range, forward);
-    let limit = if forward { &range.1 } else { &range.0 };
-    for memtable in snapshot.memtables().filter(|memtable| !memtable.is_empty()) {
-        let mut cursor = MemoryCursor::new(memtable.clone());
-        match (target, forward) {
-            (None, true) => cursor.seek(&[], Timestamp::MAX),
-            (Some((key, timestamp)), true) => cursor.seek(key, timestamp),
-            (before, false) => cursor.seek_before(before),
-        }
-        if cursor.entry().is_some_and(|entry| !is_beyond(limit, entry.key, forward)) {
-            sources.push(Source::Memory(MemorySource::new(cursor, forward)));
-        }
-    }
-    for tables in &snapshot.version.runs {
-        let is_before = |table: &Rc<Table>| is_beyond(&range.0, table.meta.largest(), false);
-        let first = tables.get(tables.partition_point(is_before));
-        if first.is_some_and(|table| !is_beyond(&range.1, table.meta.smallest(), true)) {
-            let mut run = spare.run();
-            run.restart(tables.clone(), forward, limit, reading);
-            run.seek(target);
-            run.defer();
-            sources.push(Source::Run(run));
-        }
     }
 }

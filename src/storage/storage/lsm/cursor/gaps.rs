@@ -26,6 +26,8 @@ const STEPS_PER_WRITE: u64 = 32;
 const NARROW_ENTRIES: u64 = 4;
 /// A tree counts as idle after so many scans over gaps without a write.
 const IDLE_SCANS: u32 = 4;
+/// An index with fewer gaps takes even those that save a single step.
+const FEW_GAPS: usize = 128;
 
 /// A reader's snapshot and the number of the tree's state that it holds, or the least of each that a gap is valid for.
 #[derive(Clone, Copy)]
@@ -41,7 +43,7 @@ pub struct Gap {
     start: Vec<u8>,
     end: Vec<u8>,
     since: Moment,
-    /// An estimate of the steps that it saves.
+    /// An estimate of the steps that it saves. Only a margin has none.
     entries: u64,
     /// Evictions since its last use.
     age: u32,
@@ -50,6 +52,10 @@ pub struct Gap {
 impl Gap {
     pub fn new(start: &[u8], end: &[u8], since: Moment, entries: u64) -> Gap {
         Gap { start: start.to_vec(), end: end.to_vec(), since, entries, age: 0 }
+    }
+
+    fn is_margin(&self) -> bool {
+        self.entries == 0
     }
 
     fn bytes(&self) -> usize {
@@ -88,6 +94,12 @@ pub fn set_bound(bound: &mut Vec<u8>, key: &[u8], is_after: bool) {
     bound.extend(is_after.then_some(0_u8));
 }
 
+/// The index of the first keys that a scan from this bound can meet.
+pub fn index_at(bound: &[u8], forward: bool) -> u64 {
+    let is_first_of_index = bound.len() <= 8 && bound.last().is_some_and(|last| *last != 0);
+    head_of(bound, 0) - u64::from(!forward && is_first_of_index)
+}
+
 /// The gaps of one index.
 #[derive(Default)]
 struct IndexGaps {
@@ -105,11 +117,28 @@ impl IndexGaps {
         (self.gaps[at].start.as_slice() <= key).then_some(at)
     }
 
+    /// The gap in which a scan from this bound begins.
+    fn find_from(&self, bound: &[u8], forward: bool) -> Option<usize> {
+        if forward {
+            return self.find(bound);
+        }
+        let at = self.gaps.partition_point(|gap| gap.end.as_slice() < bound);
+        (self.gaps.get(at)?.start.as_slice() < bound).then_some(at)
+    }
+
+    /// Whether a gap begins where the one before it ends.
+    fn is_adjacent(&self, next: usize) -> bool {
+        (1..self.gaps.len()).contains(&next) && self.gaps[next - 1].end == self.gaps[next].start
+    }
+
     /// Takes a key out of the gap that has it.
     fn cut(&mut self, at: usize, key: &[u8]) {
+        // A margin is useful only beside its gap. Otherwise serial inserts would leave a piece between any two keys.
+        let [wants_before, wants_after] = [at, at + 1].map(|next| !self.gaps[at].is_margin() || self.is_adjacent(next));
         let gap = &mut self.gaps[at];
         let (before, after) = gap.entries_around(key);
-        let (has_before, has_after) = (gap.start != key, gap.end.split_last() != Some((&0, key)));
+        let has_before = wants_before && gap.start != key;
+        let has_after = wants_after && gap.end.split_last() != Some((&0, key));
         if has_before && has_after && self.splits < SPLITS_MAX {
             let first = Gap::new(&gap.start, key, gap.since, before);
             set_bound(&mut gap.start, key, true);
@@ -124,12 +153,31 @@ impl IndexGaps {
         }
     }
 
+    /// The near and the far bound, and the entries, of the adjacent gaps from `first` on that serve a reader.
+    fn follow(&mut self, first: usize, reader: Moment, forward: bool) -> Option<(&[u8], &[u8], u64)> {
+        if !self.gaps[first].serves(reader) {
+            return None;
+        }
+        (self.writes, self.splits) = (0, 0);
+        let (mut last, mut entries) = (first, 0_u64);
+        loop {
+            self.gaps[last].age = 0;
+            entries = entries.saturating_add(self.gaps[last].entries);
+            let next = if forward { last + 1 } else { last.wrapping_sub(1) };
+            if !self.is_adjacent(last.max(next)) || !self.gaps[next].serves(reader) {
+                return Some((self.gaps[first].bounds(forward).0, self.gaps[last].bounds(forward).1, entries));
+            }
+            last = next;
+        }
+    }
+
     /// Adds a gap in place of what it overlaps.
     fn add(&mut self, new: Gap) {
         let from = self.gaps.partition_point(|gap| gap.end <= new.start);
         let to = self.gaps.partition_point(|gap| gap.start < new.end);
         let rest = |gap: &Gap, start: &[u8], end: &[u8]| {
-            (start < end).then(|| Gap::new(start, end, gap.since, gap.entries.saturating_sub(new.entries).max(1)))
+            let entries = gap.entries.saturating_sub(new.entries).max(u64::from(!gap.is_margin()));
+            (start < end).then(|| Gap::new(start, end, gap.since, entries))
         };
         let before = self.gaps[from..to].first().and_then(|gap| rest(gap, &gap.start, &new.start));
         let after = self.gaps[from..to].last().and_then(|gap| rest(gap, &new.end, &gap.end));
@@ -138,11 +186,13 @@ impl IndexGaps {
         (self.writes, self.splits) = (0, 0);
     }
 
-    /// Joins adjacent gaps around one until at most `CHAIN_MAX` are left.
+    /// Joins adjacent gaps around one until at most `CHAIN_MAX` are left, besides the margins at their ends.
     fn shorten_chain(&mut self, at: usize) {
-        let is_break = |next: &usize| self.gaps[next - 1].end != self.gaps[*next].start;
+        let is_break = |next: &usize| !self.is_adjacent(*next);
         let from = (1..=at).rev().find(is_break).unwrap_or(0);
         let to = (at + 1..self.gaps.len()).find(is_break).unwrap_or(self.gaps.len());
+        let (from, to) =
+            (from + usize::from(self.gaps[from].is_margin()), to - usize::from(self.gaps[to - 1].is_margin()));
         for to in (from + CHAIN_MAX + 1..=to).rev() {
             let first = from + cheapest_join(&self.gaps[from..to]);
             let second = self.gaps.remove(first + 1);
@@ -193,10 +243,21 @@ fn bit_of(index: u64) -> u64 {
 }
 
 impl Gaps {
+    /// Whether no index has gaps.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.filter.get() == 0
+    }
+
+    /// Whether another gap adds little to the cost of searching and changing those of an index.
+    pub fn has_few(&self, index: u64) -> bool {
+        self.indexes.borrow().get(&index).is_none_or(|index| index.gaps.len() < FEW_GAPS)
+    }
+
     /// False if the key's index has no gaps.
     #[inline]
     pub fn may_have(&self, key: &[u8]) -> bool {
-        self.filter.get() != 0 && self.filter.get() & bit_of(head_of(key, 0)) != 0
+        !self.is_empty() && self.filter.get() & bit_of(head_of(key, 0)) != 0
     }
 
     /// The number of the tree's current state.
@@ -221,6 +282,17 @@ impl Gaps {
     pub fn note_load(&self, touches: impl Fn(&[u8], &[u8]) -> bool) {
         self.traced_state.set(self.state.get() + 1);
         self.retain(|gap| !touches(&gap.start, &gap.end));
+    }
+
+    /// A cleanup has removed the entries up to a time from some ranges. A scan that opens behind a gap cannot notice that, and would
+    /// ask for the cleanup again and again. The gaps stay, because they may reach beyond the ranges.
+    pub fn note_cleanup(&self, until: Timestamp, touches: impl Fn(&[u8], &[u8]) -> bool) {
+        self.retain(|gap| {
+            if gap.since.snapshot <= until && touches(&gap.start, &gap.end) {
+                gap.entries = gap.entries.min(1);
+            }
+            true
+        });
     }
 
     /// A version of a key is written.
@@ -279,20 +351,17 @@ impl Gaps {
     /// the adjacent gaps from there on.
     pub fn follow(&self, key: &[u8], reader: Moment, forward: bool, pass: impl FnOnce(&[u8], &[u8], u64)) -> bool {
         let mut indexes = self.indexes.borrow_mut();
-        let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return false };
-        let Some(first) = index.find(key).filter(|at| index.gaps[*at].serves(reader)) else { return false };
-        (index.writes, index.splits) = (0, 0);
-        let (gaps, mut last, mut entries) = (&mut index.gaps, first, 0_u64);
-        loop {
-            gaps[last].age = 0;
-            entries = entries.saturating_add(gaps[last].entries);
-            let (next, far) = (if forward { last + 1 } else { last.wrapping_sub(1) }, gaps[last].bounds(forward).1);
-            if !gaps.get(next).is_some_and(|gap| gap.serves(reader) && gap.bounds(forward).0 == far) {
-                pass(gaps[first].bounds(forward).0, far, entries);
-                return true;
-            }
-            last = next;
-        }
+        let found = indexes.get_mut(&head_of(key, 0)).and_then(|index| index.follow(index.find(key)?, reader, forward));
+        found.map(|(near, far, entries)| pass(near, far, entries)).is_some()
+    }
+
+    /// If a scan from this bound begins in a gap for this reader: the far bound and the entries of the adjacent gaps from there on.
+    pub fn follow_from(&self, bound: &[u8], reader: Moment, forward: bool) -> Option<(Vec<u8>, u64)> {
+        let name = Some(index_at(bound, forward)).filter(|name| self.filter.get() & bit_of(*name) != 0)?;
+        let mut indexes = self.indexes.borrow_mut();
+        let index = indexes.get_mut(&name)?;
+        let (_, far, entries) = index.follow(index.find_from(bound, forward)?, reader, forward)?;
+        Some((far.to_vec(), entries))
     }
 
     /// Counts a scan that used gaps, and tells whether several have run since the last write to an index with gaps.

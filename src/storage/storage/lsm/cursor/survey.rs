@@ -3,10 +3,11 @@
 //! The runs become gaps when the cursor is dropped. The cursor may have missed what was written while it was open, so those keys are
 //! read from the memtable and cut out again. If the memtable does not have them all, the runs are discarded.
 
-use super::gaps::{Gap, Gaps, Moment, set_bound};
+use super::gaps::{Gap, Gaps, Moment, index_at, set_bound};
+use super::margin::{bound_of, widened};
 use crate::base::time::Timestamp;
-use crate::storage::lsm::{arena::Mark, head::head_of, memtable::Memtable, spare::Spare};
-use std::ops::Range;
+use crate::storage::lsm::{arena::Mark, head::head_of, memtable::Memtable, spare::Spare, version::Snapshot};
+use std::ops::{Bound, Range};
 use std::rc::Rc;
 
 /// Until it has found so many rows a scan may be the poll of a queue, for which even short runs count.
@@ -17,7 +18,7 @@ const SPARSE_SCAN_ROWS: u64 = 1024;
 const LONG_RUN_ENTRIES: u64 = 32;
 /// A long scan looks for a gap once a run has so many entries.
 const LOOKUP_ENTRIES: u64 = 8;
-/// Runs with fewer entries in all are left to a later scan.
+/// Runs with fewer entries in all are left to a later scan, if their index has many gaps and this scan has used none.
 const NEW_ENTRIES_MIN: u64 = 4;
 /// The bounds of one scan's runs. A later scan notes the rest.
 const BOUND_BYTES_MAX: usize = 32 << 10;
@@ -53,6 +54,8 @@ struct Run {
     end: Range<usize>,
     since: Timestamp,
     entries: u64,
+    /// It lies before the first row. A poll meets such a run on every core, so even a short one counts.
+    is_leading: bool,
 }
 
 /// The runs of one scan.
@@ -67,10 +70,15 @@ pub struct Runs {
     follows_gap: bool,
     since: Timestamp,
     skipped_before: u64,
+    /// No entry lies between the cursor's origin and the current run.
+    is_at_origin: bool,
+    /// The near bound of the run or gap that had the cursor's very first entry.
+    first: Option<Vec<u8>>,
 }
 
 impl Runs {
-    fn begin(&mut self, skipped: u64, follows_gap: bool) {
+    fn begin(&mut self, skipped: u64, follows_gap: bool, is_at_origin: bool) {
+        self.is_at_origin = is_at_origin;
         (self.has_keys, self.follows_gap, self.since, self.skipped_before) =
             (false, follows_gap, Timestamp::MIN, skipped);
     }
@@ -80,14 +88,18 @@ impl Runs {
         let (start, end) = if forward { (&self.near, &self.far) } else { (&self.far, &self.near) };
         // Joining two gaps saves the step into the second.
         let entries = progress.skipped - self.skipped_before + u64::from(self.follows_gap && meets_gap);
-        let saves_steps = entries > 1 || self.follows_gap || meets_gap;
+        let is_leading = progress.found == 0;
+        let saves_steps = entries > 1 || is_leading || self.follows_gap || meets_gap;
         let is_wanted = entries >= LONG_RUN_ENTRIES || progress.is_short() && saves_steps;
         if is_wanted && start < end && self.bounds.len() < BOUND_BYTES_MAX {
             let [start, end] = [start, end].map(|bound| {
                 self.bounds.extend_from_slice(bound);
                 self.bounds.len() - bound.len()..self.bounds.len()
             });
-            self.finished.push(Run { start, end, since: self.since, entries });
+            self.finished.push(Run { start, end, since: self.since, entries, is_leading });
+            if self.is_at_origin {
+                self.first = Some(self.near.clone());
+            }
         }
     }
 }
@@ -99,6 +111,8 @@ pub struct Survey {
     opened_at: Mark,
     forward: bool,
     is_in_run: bool,
+    /// The cursor has met no entry and no gap yet.
+    is_at_origin: bool,
     runs: Option<Box<Runs>>,
     pub spare: Rc<Spare>,
 }
@@ -106,7 +120,26 @@ pub struct Survey {
 impl Survey {
     #[inline]
     pub fn new(reader: Moment, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
-        Survey { reader, opened_at: active.end(), forward, is_in_run: false, runs: None, spare }
+        Survey { reader, opened_at: active.end(), forward, is_in_run: false, is_at_origin: true, runs: None, spare }
+    }
+
+    /// If a new cursor's origin lies in a gap, moves it behind the gap and returns what it was.
+    #[inline]
+    pub fn skip_first_gap(
+        &mut self,
+        gaps: &Gaps,
+        origin: &mut Bound<Vec<u8>>,
+        progress: &mut Progress,
+    ) -> Option<Bound<Vec<u8>>> {
+        if gaps.is_empty() {
+            return None;
+        }
+        let (far, entries) = gaps.follow_from(&bound_of(origin, self.forward)?, self.reader, self.forward)?;
+        let runs = self.runs.insert(self.spare.dead_runs());
+        set_bound(&mut runs.near, &far, false);
+        runs.begin(0, true, false);
+        (self.is_in_run, self.is_at_origin, progress.saved) = (true, false, entries);
+        Some(std::mem::replace(origin, if self.forward { Bound::Included(far) } else { Bound::Excluded(far) }))
     }
 
     /// The cursor passes a key that is dead from `since` on. Going forward, [`Survey::stop_at`] may still take that back.
@@ -116,7 +149,7 @@ impl Survey {
         let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
         if !std::mem::replace(&mut self.is_in_run, true) {
             set_bound(&mut runs.near, key, !self.forward);
-            runs.begin(progress.skipped, false);
+            runs.begin(progress.skipped, false, std::mem::take(&mut self.is_at_origin));
         }
         set_bound(&mut runs.far, key, false);
         (runs.has_keys, runs.since) = (true, runs.since.max(since));
@@ -125,6 +158,7 @@ impl Survey {
     /// The cursor has come to a key that is live, or may be for a later reader.
     #[inline]
     pub fn stop_at(&mut self, key: &[u8], progress: Progress) {
+        self.is_at_origin = false;
         if self.is_in_run {
             self.end_run(progress, |last| last != key);
         }
@@ -166,9 +200,11 @@ impl Survey {
             if std::mem::replace(&mut self.is_in_run, true) {
                 set_bound(&mut runs.far, near, false);
                 runs.finish(self.forward, *progress, true);
+            } else if std::mem::take(&mut self.is_at_origin) {
+                runs.first = Some(near.to_vec());
             }
             set_bound(&mut runs.near, far, false);
-            runs.begin(progress.skipped + 1, true);
+            runs.begin(progress.skipped + 1, true, false);
             progress.saved = progress.saved.saturating_add(entries);
         })
     }
@@ -178,27 +214,53 @@ impl Survey {
         self.runs.as_ref().map_or(&[], |runs| runs.near.as_slice())
     }
 
-    /// Whether the cursor has met any dead key.
+    /// Whether the cursor has met any dead key or gap.
     #[inline]
     pub fn has_findings(&self) -> bool {
         self.runs.is_some()
     }
 
+    /// The margin before the first gap, whose near bound is `first`.
+    fn margin(&self, snapshot: &Snapshot, origin: &Bound<Vec<u8>>, first: &[u8]) -> Option<Gap> {
+        let (origin, forward) = (bound_of(origin, self.forward)?, self.forward);
+        let is_ahead = if forward { *origin < *first } else { *first < *origin };
+        if !is_ahead || index_at(&origin, forward) != index_at(first, forward) {
+            return None;
+        }
+        let outer = widened(snapshot, &origin, forward, &self.spare).unwrap_or_else(|| origin.into_owned());
+        let (start, end) = if forward { (&outer[..], first) } else { (first, &outer[..]) };
+        Some(Gap::new(start, end, Moment { snapshot: Timestamp::MIN, ..self.reader }, 0))
+    }
+
     /// Turns the runs into gaps.
-    pub fn publish(&mut self, gaps: &Gaps, active: &Memtable, progress: Progress, has_ended: bool) {
+    pub fn publish(
+        &mut self,
+        gaps: &Gaps,
+        snapshot: &Snapshot,
+        origin: &Bound<Vec<u8>>,
+        progress: Progress,
+        has_ended: bool,
+    ) {
         self.end_run(progress, |_| has_ended);
         let Some(mut runs) = self.runs.take() else { return };
         if progress.dead() < progress.found {
-            runs.finished.retain(|run| run.entries >= LONG_RUN_ENTRIES);
+            runs.finished.retain(|run| run.entries >= LONG_RUN_ENTRIES || run.is_leading && progress.is_short());
         }
         let entries: u64 = runs.finished.iter().map(|run| run.entries).sum();
-        if entries >= NEW_ENTRIES_MIN
+        // Scans at random places would fill an index with small gaps that no scan meets again.
+        let takes_small = progress.saved > 0 || gaps.has_few(head_of(&runs.near, 0));
+        let first = runs.first.take().filter(|_| takes_small && progress.is_short());
+        let (margin, active) = (first.and_then(|first| self.margin(snapshot, origin, &first)), &snapshot.active);
+        if (entries >= NEW_ENTRIES_MIN || entries > 0 && takes_small || margin.is_some())
             && gaps.is_traced(self.reader.state)
             && active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none()
         {
             for run in &runs.finished {
                 let (start, end) = (&runs.bounds[run.start.clone()], &runs.bounds[run.end.clone()]);
                 gaps.add(Gap::new(start, end, Moment { snapshot: run.since, ..self.reader }, run.entries));
+            }
+            if let Some(margin) = margin {
+                gaps.add(margin);
             }
             active.since(self.opened_at).for_each(|written| gaps.note_write(written.key));
         }

@@ -123,7 +123,8 @@ fn readers_have_an_emptied_queue_compacted() {
             env.sleep(MINUTE).await;
             assert_eq!(rows_and_skips(&lsm, 3, direction).await, (1, 6000));
             let mut scans = 1;
-            while rows_and_skips(&lsm, 3, direction).await != (1, 0) {
+            while lsm.statistics().flushes == 1 {
+                assert_eq!(rows_and_skips(&lsm, 3, direction).await.0, 1);
                 scans += 1;
                 assert!(scans < 20, "{:?}", lsm.statistics());
                 env.sleep(Duration::from_secs(1)).await;
@@ -131,6 +132,13 @@ fn readers_have_an_emptied_queue_compacted() {
             let statistics = lsm.statistics();
             assert!(scans > 5, "one slow scan is cheaper than a compaction");
             assert_eq!((statistics.entries, statistics.tombstones), (33_001, 0));
+            // The gap outlives its entries, and must not ask for another cleanup.
+            write_rows(&lsm, 3, 3000..3001, Some(b"other"), 3);
+            for _ in 0..60 {
+                assert_eq!(rows_and_skips(&lsm, 3, direction).await, (1, 0));
+                env.sleep(Duration::from_secs(1)).await;
+            }
+            assert_eq!(lsm.statistics().flushes, statistics.flushes);
             lsm.close().await.unwrap();
         });
     }

@@ -1,12 +1,12 @@
 //! Scans seek past the dead keys that earlier scans have found, and give the same rows.
 
 use super::{Random, open, row_key, scan, simulated, tiny, write_rows};
-use crate::base::{pack::Pack, time::Timestamp};
+use crate::base::{key::prefix_end, pack::Pack, time::Timestamp};
 use crate::env::Env;
 use crate::storage::log::LogPosition;
 use crate::storage::lsm::{Bulk, Cursor, DeletedRange, Direction, Lsm, Options, Resolution, View};
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::{Bound, Range};
+use std::ops::{Bound, Range, RangeBounds};
 use std::{path::Path, rc::Rc};
 
 const DIRECTIONS: [Direction; 2] = [Direction::Forward, Direction::Backward];
@@ -62,6 +62,54 @@ fn a_poll_stays_cheap_when_newer_polls_have_overtaken_it() {
             assert!(most.0 <= 10 && most.1 <= 100, "{direction:?}, {priorities} priorities: {most:?}");
             lsm.close().await.unwrap();
         });
+    }
+}
+
+/// The first row of a range, and the entries stepped over.
+async fn poll(lsm: &Lsm, at: u64, keys: Range<Vec<u8>>, direction: Direction) -> (Option<Vec<u8>>, u64) {
+    let before = lsm.statistics().skipped_entries;
+    let range = (Bound::Included(keys.start), Bound::Excluded(keys.end));
+    let mut cursor = lsm.cursor(View::at(Timestamp(at)), range, direction);
+    let first = cursor.next().await.unwrap().then(|| cursor.key().to_vec());
+    drop(cursor);
+    (first, lsm.statistics().skipped_entries - before)
+}
+
+/// All keys of the index that has this one.
+fn index_of(key: &[u8]) -> Range<Vec<u8>> {
+    key[..8].to_vec()..prefix_end(&key[..8]).unwrap()
+}
+
+#[test]
+fn a_poll_opens_behind_the_dead_keys_at_its_start() {
+    for (dead, is_flushed) in [(1, false), (1, true), (300, false), (300, true)] {
+        for (direction, early) in [(Direction::Forward, 650), (Direction::Backward, 1350)] {
+            simulated(|env| async move {
+                let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+                (1..=3).for_each(|storage| write_rows(&lsm, storage, 1000 - dead..1001 + dead, Some(b"job"), 2));
+                write_rows(&lsm, 2, 1000 - dead..1000, None, 3);
+                write_rows(&lsm, 2, 1001..1001 + dead, None, 3);
+                if is_flushed {
+                    lsm.flush().await.unwrap();
+                }
+                let (job, all) = (Some(row_key(2, 1000)), || index_of(&row_key(2, 0)));
+                let around = |reach: u64| row_key(2, 1000 - reach)..row_key(2, 1000 + reach);
+                assert_eq!(poll(&lsm, 3, around(400), direction).await, (job.clone(), 2 * dead));
+                for keys in [around(400), around(500), all()] {
+                    assert_eq!(poll(&lsm, 3, keys, direction).await, (job.clone(), 0), "{dead} {direction:?}");
+                }
+                let oldest = if direction == Direction::Forward { 1000 - dead } else { 1000 + dead };
+                assert_eq!(poll(&lsm, 2, all(), direction).await.0, Some(row_key(2, oldest)));
+
+                write_rows(&lsm, 2, early..early + 1, Some(b"job"), 4);
+                assert_eq!(poll(&lsm, 3, all(), direction).await.0, job);
+                assert_eq!(poll(&lsm, 4, all(), direction).await, (Some(row_key(2, early)), 0));
+                write_rows(&lsm, 2, early..early + 1, None, 5);
+                assert_eq!(poll(&lsm, 5, all(), direction).await, (job.clone(), 3));
+                assert_eq!(poll(&lsm, 5, all(), direction).await, (job, 0));
+                lsm.close().await.unwrap();
+            });
+        }
     }
 }
 
@@ -172,13 +220,18 @@ impl Model {
     }
 
     fn begin_scan_of(&mut self, view: View, rows: &Rows) {
-        let range = if self.random.one_in(2) { 0..2 * self.keys } else { self.rows(self.keys) };
+        let some = if self.random.one_in(3) { 0..2 * self.keys } else { self.rows(self.keys) };
+        let keys = if self.random.one_in(3) { index_of(&key(some.start)) } else { key(some.start)..key(some.end) };
+        let range = match self.random.one_in(4) {
+            true => (Bound::Excluded(keys.start), Bound::Included(keys.end)),
+            false => (Bound::Included(keys.start), Bound::Excluded(keys.end)),
+        };
         let direction = DIRECTIONS[self.random.below(2) as usize];
-        let mut owed = Vec::from_iter(rows.range(range.clone()).filter_map(|(_, value)| value.clone()));
+        let within = rows.iter().filter(|(row, _)| range.contains(&key(**row)));
+        let mut owed = Vec::from_iter(within.filter_map(|(_, value)| value.clone()));
         if direction == Direction::Backward {
             owed.reverse();
         }
-        let range = (Bound::Included(key(range.start)), Bound::Excluded(key(range.end)));
         self.scans.push((self.lsm.cursor(view, range, direction), owed.into()));
     }
 
@@ -235,11 +288,12 @@ async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
     let (keys, states) = (if seed.is_multiple_of(8) { 600 } else { 100 }, VecDeque::from([(1, Rows::new())]));
     let mut model =
         Model { lsm, random: Random(seed), keys, now: 2, states, open: None, scans: Vec::new(), keeps_gaps };
-    let rows = (0..keys).map(|row| (row, Some(key(row)))).collect();
+    // Margins need keys that have no entry at all.
+    let rows = (0..keys).filter(|row| seed <= 8 || row % 20 == 9).map(|row| (row, Some(key(row)))).collect();
     model.apply(&rows, Timestamp(2));
     model.commit(rows);
     let mut agrees = true;
-    for _ in 0..1000 {
+    for _ in 0..if seed <= 8 { 1000 } else { 100 } {
         agrees = agrees && model.step(env).await;
     }
     model.lsm.close().await.unwrap();
@@ -248,7 +302,7 @@ async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
 
 #[test]
 fn scans_beside_writes_loads_and_compactions_give_the_rows_of_their_snapshots() {
-    for seed in 1..=8 {
+    for seed in 1..=100 {
         simulated(|env| async move { assert!(agrees_with_model(&env, seed, false).await, "seed {seed}") });
     }
 }
