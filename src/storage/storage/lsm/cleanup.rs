@@ -9,11 +9,7 @@
 //! After each cleanup the task rests, so that cleanups take at most a tenth of the time.
 
 use super::{engine::Engine, head::head_of, memtable::Sample, resident::storage_range, sample::bytes_of_key};
-use crate::{
-    base::{boxed::boxed, time::Timestamp},
-    env::signal::Signal,
-    error::Result,
-};
+use crate::{base::boxed::boxed, env::signal::Signal, error::Result};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -258,29 +254,28 @@ async fn clean(engine: &Engine, mut ranges: Ranges) -> Result<()> {
         free.sort();
         free.dedup();
         if !free.is_empty() {
-            compact(engine, free, newest).await?;
+            compact(engine, free).await?;
         }
         if is_all {
             return Ok(());
         }
     }
-    compact(engine, ranges, newest).await
+    compact(engine, ranges).await
 }
 
-/// The horizon of the ranges has passed `until`.
-async fn compact(engine: &Engine, ranges: Ranges, until: Timestamp) -> Result<()> {
-    let began = engine.env.now();
+async fn compact(engine: &Engine, mut ranges: Ranges) -> Result<()> {
+    let (began, cleanup, retention) = (engine.env.now(), &engine.cleanup, &engine.options.retention);
+    let (horizon, later) = (retention.horizon.get(), retention.later.now());
+    // A scan reports all entries of the gaps that it passes, also those outside its range.
+    ranges.iter_mut().for_each(|(first, last)| cleanup.gaps.extend_range(first, last));
     let outcome = async {
         engine.seal();
         engine.sealed_flushed().await?;
         engine.compact_ranges(&ranges).await
     };
     let outcome = outcome.await;
-    let cleanup = &engine.cleanup;
     if outcome.is_ok() {
-        cleanup
-            .gaps
-            .note_cleanup(until, |start, end| ranges.iter().any(|(first, last)| **first < *end && *start <= **last));
+        cleanup.gaps.note_cleanup(&ranges, |key| horizon.max(later.of_key(key)));
     }
     cleanup.ranges.take();
     cleanup.skipped.take();

@@ -10,6 +10,7 @@ use crate::storage::lsm::head::{common_bytes, head_of};
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// The memory of one tree's gaps.
 const BYTES_MAX: usize = 256 << 10;
@@ -104,8 +105,9 @@ pub fn index_at(bound: &[u8], forward: bool) -> u64 {
 #[derive(Default)]
 struct IndexGaps {
     gaps: Vec<Gap>,
-    /// Both count from the last scan that met a gap.
+    /// Since the last scan that used a gap.
     writes: u64,
+    /// Since the last scan that met a dead entry. One that opens behind a gap does not show that the gap still has any.
     splits: u32,
 }
 
@@ -129,6 +131,12 @@ impl IndexGaps {
     /// Whether a gap begins where the one before it ends.
     fn is_adjacent(&self, next: usize) -> bool {
         (1..self.gaps.len()).contains(&next) && self.gaps[next - 1].end == self.gaps[next].start
+    }
+
+    /// The adjacent gaps around one.
+    fn chain(&self, at: usize) -> Range<usize> {
+        let is_break = |next: &usize| !self.is_adjacent(*next);
+        (1..=at).rev().find(is_break).unwrap_or(0)..(at + 1..self.gaps.len()).find(is_break).unwrap_or(self.gaps.len())
     }
 
     /// Takes a key out of the gap that has it.
@@ -158,7 +166,7 @@ impl IndexGaps {
         if !self.gaps[first].serves(reader) {
             return None;
         }
-        (self.writes, self.splits) = (0, 0);
+        self.writes = 0;
         let (mut last, mut entries) = (first, 0_u64);
         loop {
             self.gaps[last].age = 0;
@@ -188,11 +196,9 @@ impl IndexGaps {
 
     /// Joins adjacent gaps around one until at most `CHAIN_MAX` are left, besides the margins at their ends.
     fn shorten_chain(&mut self, at: usize) {
-        let is_break = |next: &usize| !self.is_adjacent(*next);
-        let from = (1..=at).rev().find(is_break).unwrap_or(0);
-        let to = (at + 1..self.gaps.len()).find(is_break).unwrap_or(self.gaps.len());
-        let (from, to) =
-            (from + usize::from(self.gaps[from].is_margin()), to - usize::from(self.gaps[to - 1].is_margin()));
+        let chain = self.chain(at);
+        let from = chain.start + usize::from(self.gaps[chain.start].is_margin());
+        let to = chain.end - usize::from(self.gaps[chain.end - 1].is_margin());
         for to in (from + CHAIN_MAX + 1..=to).rev() {
             let first = from + cheapest_join(&self.gaps[from..to]);
             let second = self.gaps.remove(first + 1);
@@ -284,12 +290,26 @@ impl Gaps {
         self.retain(|gap| !touches(&gap.start, &gap.end));
     }
 
-    /// A cleanup has removed the entries up to a time from some ranges. A scan that opens behind a gap cannot notice that, and would
-    /// ask for the cleanup again and again. The gaps stay, because they may reach beyond the ranges.
-    pub fn note_cleanup(&self, until: Timestamp, touches: impl Fn(&[u8], &[u8]) -> bool) {
+    /// Extends a range over the adjacent gaps in which its ends lie.
+    pub fn extend_range(&self, first: &mut Vec<u8>, last: &mut Vec<u8>) {
+        let indexes = self.indexes.borrow();
+        for (bound, forward) in [(first, false), (last, true)] {
+            if let Some(index) = indexes.get(&head_of(bound, 0))
+                && let Some(at) = index.find(bound).or_else(|| index.find_from(bound, false))
+            {
+                let chain = index.chain(at);
+                bound.clone_from(if forward { &index.gaps[chain.end - 1].end } else { &index.gaps[chain.start].start });
+            }
+        }
+    }
+
+    /// A cleanup has removed the dead entries of some ranges up to the horizon, which turns their gaps into margins. A scan that opens
+    /// behind a gap cannot notice that, and would ask for the cleanup again and again.
+    pub fn note_cleanup(&self, ranges: &[(Vec<u8>, Vec<u8>)], horizon_of: impl Fn(&[u8]) -> Timestamp) {
         self.retain(|gap| {
-            if gap.since.snapshot <= until && touches(&gap.start, &gap.end) {
-                gap.entries = gap.entries.min(1);
+            let is_covered = ranges.iter().any(|(first, last)| *first <= gap.start && gap.end <= *last);
+            if is_covered && gap.since.snapshot <= horizon_of(&gap.start) {
+                gap.entries = 0;
             }
             true
         });
@@ -351,8 +371,12 @@ impl Gaps {
     /// the adjacent gaps from there on.
     pub fn follow(&self, key: &[u8], reader: Moment, forward: bool, pass: impl FnOnce(&[u8], &[u8], u64)) -> bool {
         let mut indexes = self.indexes.borrow_mut();
-        let found = indexes.get_mut(&head_of(key, 0)).and_then(|index| index.follow(index.find(key)?, reader, forward));
-        found.map(|(near, far, entries)| pass(near, far, entries)).is_some()
+        let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return false };
+        let found = index.find(key).and_then(|first| index.follow(first, reader, forward));
+        let Some((near, far, entries)) = found else { return false };
+        pass(near, far, entries);
+        index.splits = 0;
+        true
     }
 
     /// If a scan from this bound begins in a gap for this reader: the far bound and the entries of the adjacent gaps from there on.

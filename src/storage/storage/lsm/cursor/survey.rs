@@ -249,10 +249,11 @@ impl Survey {
         let entries: u64 = runs.finished.iter().map(|run| run.entries).sum();
         // Scans at random places would fill an index with small gaps that no scan meets again.
         let takes_small = progress.saved > 0 || gaps.has_few(head_of(&runs.near, 0));
-        let first = runs.first.take().filter(|_| takes_small && progress.is_short());
+        let is_traced = gaps.is_traced(self.reader.state);
+        let first = runs.first.take().filter(|_| is_traced && takes_small && progress.is_short());
         let (margin, active) = (first.and_then(|first| self.margin(snapshot, origin, &first)), &snapshot.active);
         if (entries >= NEW_ENTRIES_MIN || entries > 0 && takes_small || margin.is_some())
-            && gaps.is_traced(self.reader.state)
+            && is_traced
             && active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none()
         {
             for run in &runs.finished {

@@ -7,7 +7,7 @@ use crate::storage::log::LogPosition;
 use crate::storage::lsm::{Bulk, Cursor, DeletedRange, Direction, Lsm, Options, Resolution, View};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, Range, RangeBounds};
-use std::{path::Path, rc::Rc};
+use std::{path::Path, rc::Rc, time::Duration};
 
 const DIRECTIONS: [Direction; 2] = [Direction::Forward, Direction::Backward];
 
@@ -110,6 +110,29 @@ fn a_poll_opens_behind_the_dead_keys_at_its_start() {
                 lsm.close().await.unwrap();
             });
         }
+    }
+}
+
+#[test]
+fn polls_of_a_margin_or_a_part_of_a_gap_lead_to_one_cleanup_of_all_of_it() {
+    for polled in [0..500, 0..1010, 2000..2010] {
+        simulated(|env| async move {
+            let options = Options::new("/lsm", 64 << 20);
+            options.retention.horizon.set(Timestamp(1));
+            let lsm = open(&env, &options).await;
+            write_rows(&lsm, 1, 1000..4001, Some(b"job"), 2);
+            write_rows(&lsm, 2, 0..30_000, Some(b"other"), 2);
+            write_rows(&lsm, 1, 1000..4000, None, 3);
+            poll(&lsm, 3, index_of(&row_key(1, 0)), Direction::Forward).await;
+            options.retention.horizon.set(Timestamp(3));
+            for row in 0..100 {
+                write_rows(&lsm, 3, row..row + 1, Some(b"other"), 3);
+                poll(&lsm, 3, row_key(1, polled.start)..row_key(1, polled.end), Direction::Forward).await;
+                env.sleep(Duration::from_secs(1)).await;
+            }
+            assert_eq!((lsm.statistics().flushes, lsm.statistics().tombstones), (1, 0), "{polled:?}");
+            lsm.close().await.unwrap();
+        });
     }
 }
 
