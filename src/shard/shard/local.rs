@@ -101,7 +101,7 @@ impl Shard {
     /// It costs as much as to remove one key, however many there are; what they take on disk is free when compaction has come
     /// by. Until then the range is remembered: of [`DELETED_RANGES_MAX`](crate::base::limits::DELETED_RANGES_MAX) in a tablet
     /// further ones wait, and fail with 53400 when transactions or scans that are open for long keep it from getting on. So this
-    /// is for many keys; few are removed with [`Shard::local_batch`]. While a replication slot exists, a tree that is close to
+    /// is for many keys; few are removed with [`Shard::local_batch`]. With history or a replication slot, a tree that is close to
     /// that limit deletes the keys one by one in a transaction instead.
     ///
     /// It is ordered after the existing versions, as other writes are. It fails with 40001 while the bucket is being moved or is

@@ -4,7 +4,7 @@ use super::{
     clock_tests::{pass, run_on},
     commit_tests::small,
     cost::{Shape, with_meter_of},
-    history_tests::small_plan,
+    history_tests::{set_retention, small_plan},
     recover_tests::recover_machines,
     statement_tests::{ask, session, shard},
     tests::with_table_of,
@@ -319,25 +319,37 @@ fn a_rebuilt_or_removed_tablet_invalidates_slots() {
     }
 }
 
+async fn delete_more_ranges_than_a_tree_keeps(machine: &Machine) {
+    let shard = shard(machine);
+    let bucket = shard.key_value_partition(b"");
+    let all = (0_u32..).map(u32::to_be_bytes);
+    let keys = Vec::from_iter(all.filter(|key| shard.key_value_partition(key) == bucket).take(4));
+    for round in 0..=DELETED_RANGES_MAX {
+        let (old, new) = (round.to_be_bytes(), (round + 1).to_be_bytes());
+        shard.local_batch(keys.iter().map(|key| (&key[..], Some(&old[..])))).await.unwrap();
+        let changes = [(&keys[2][..], Some(&new[..]))];
+        shard.local_replace_range(bucket, &keys[1], Some(&keys[3][..]), changes).await.unwrap();
+        for (key, expected) in keys.iter().zip([Some(old), None, Some(new), Some(old)]) {
+            let found = shard.local_get_with(key, |value| value.to_vec()).await.unwrap();
+            assert_eq!(found, expected.map(Vec::from), "round {round}");
+        }
+    }
+}
+
+#[test]
+fn history_fails_no_deletion_of_a_range() {
+    with_meter_of(small(1), Shape::Single { cores: 1 }, |meter| async move {
+        set_retention(&meter.scenario, 3600).await;
+        delete_more_ranges_than_a_tree_keeps(&meter.scenario.machines.all[0]).await;
+    });
+}
+
 #[test]
 fn a_lagging_slot_fails_no_deletion_of_a_range() {
     with_meter_of(small(1), Shape::Single { cores: 1 }, |meter| async move {
         let machine = &meter.scenario.machines.all[0];
         create(machine, "s").await;
-        let shard = shard(machine);
-        let bucket = shard.key_value_partition(b"");
-        let all = (0_u32..).map(u32::to_be_bytes);
-        let keys = Vec::from_iter(all.filter(|key| shard.key_value_partition(key) == bucket).take(4));
-        for round in 0..=DELETED_RANGES_MAX {
-            let (old, new) = (round.to_be_bytes(), (round + 1).to_be_bytes());
-            shard.local_batch(keys.iter().map(|key| (&key[..], Some(&old[..])))).await.unwrap();
-            let changes = [(&keys[2][..], Some(&new[..]))];
-            shard.local_replace_range(bucket, &keys[1], Some(&keys[3][..]), changes).await.unwrap();
-            for (key, expected) in keys.iter().zip([Some(old), None, Some(new), Some(old)]) {
-                let found = shard.local_get_with(key, |value| value.to_vec()).await.unwrap();
-                assert_eq!(found, expected.map(Vec::from), "round {round}");
-            }
-        }
+        delete_more_ranges_than_a_tree_keeps(machine).await;
         assert_eq!(invalidation(machine, "s").await, None);
     });
 }

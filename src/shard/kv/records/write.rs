@@ -229,8 +229,12 @@ async fn try_replace_range(
     }
     let writes = by_tablet.pop().map(|(_, writes)| writes).unwrap_or_default();
     let keys = layout.range(bucket, from, to);
-    // A slot that lags keeps the tree from forgetting ranges, perhaps for days.
-    if tablet.transactions.has_many_ranges() && kv.router().topology().settings.slots.generation().is_some() {
+    // History, or a slot that lags, keeps the tree from forgetting ranges, perhaps for days.
+    let keeps_ranges = || {
+        let settings = &kv.router().topology().settings;
+        settings.slots.generation().is_some() || !settings.history_retention().is_zero()
+    };
+    if tablet.transactions.has_many_ranges() && keeps_ranges() {
         return Ok(boxed(replace_key_by_key(kv, &layout, tablet.id, &span, keys, writes)).await.err());
     }
     let deleted = tablet.transactions.delete_range(keys, writes, &span, &layout.tables()).await;
