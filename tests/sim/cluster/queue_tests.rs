@@ -129,8 +129,48 @@ fn polls_step_over_few_dead_entries_on_sixteen_cores() {
 }
 
 #[test]
+fn polls_step_over_few_dead_entries_on_sixty_four_cores() {
+    check_polls(Shape::Single { cores: 64 }, 0);
+}
+
+#[test]
 fn polls_step_over_few_dead_entries_on_three_nodes() {
     check_polls(Shape::Cluster { nodes: 3, cores: 1 }, 2);
+}
+
+/// Each core has only a few dead entries, or a dead run after each of its jobs.
+#[test]
+fn the_steps_of_a_poll_do_not_grow_with_the_cores() {
+    let (node, cluster) = (Shape::Single { cores: 64 }, Shape::Cluster { nodes: 3, cores: 16 });
+    for (shape, jobs, spacing) in [(node, 1, 80), (node, 90, 20), (node, 500, 5), (cluster, 90, 20)] {
+        with_meter(shape, move |meter| async move {
+            let last = jobs * spacing;
+            meter.setup(&[TABLE[0], TABLE[1], &insert(&format!("1, {}", last + spacing - 1))]).await;
+            let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
+            ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
+            queue.run(&format!("DELETE FROM job WHERE id % {spacing} > 0")).await;
+            let before = queue.steps();
+            queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
+            for (direction, expected) in [("DESC", last), ("ASC", spacing)] {
+                let poll = |now: u32| {
+                    format!(
+                        "SELECT id FROM job WHERE due <= {now} ORDER BY due {direction} LIMIT 1 FOR UPDATE SKIP LOCKED"
+                    )
+                };
+                queue.run(&poll(10_000)).await;
+                queue.poll(&poll(10_001), expected).await;
+            }
+            assert!(
+                queue.steps() - before > u64::from(jobs * (spacing - 1)),
+                "the control: the first scans meet the dead entries"
+            );
+            let next = "SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
+            queue.run(next).await;
+            for job in 1..=jobs.min(90) {
+                queue.poll(&format!("DELETE FROM job WHERE id = ({next}) RETURNING id"), job * spacing).await;
+            }
+        });
+    }
 }
 
 #[test]
@@ -143,7 +183,7 @@ fn a_poll_that_sorts_the_queue_takes_one_step_for_each_dead_run() {
         queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
         let poll = "SELECT id FROM job ORDER BY rank LIMIT 1";
         queue.run(poll).await;
-        assert_eq!(queue.run(poll).await, ("Int4(5)\nSELECT 1".into(), 700));
+        assert_eq!(queue.run(poll).await, ("Int4(5)\nSELECT 1".into(), 699));
     });
 }
 
