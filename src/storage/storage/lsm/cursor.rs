@@ -6,7 +6,7 @@
 //! Forward, the first version seen of a key decides. Backward, versions of a key come oldest first, so the last one
 //! seen decides, and the walk is one key ahead of what it shows.
 //!
-//! It jumps over the old versions in a memtable. Forward in an SSTable, it seeks past the rest after a few. It also seeks past the
+//! It jumps over the old versions in a memtable. In an SSTable, it seeks past the rest after a few. It also seeks past the
 //! dead keys that earlier cursors have found (`gaps`, `survey`), and opens behind those at the start of its range (`margin`). If it
 //! skipped more dead entries than it found live ones, it reports the range to `cleanup` when it is dropped.
 //!

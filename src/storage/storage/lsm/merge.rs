@@ -7,7 +7,7 @@
 
 use super::memtable::MemoryCursor;
 use super::retention::{Provisional, View};
-use super::run::{RunCursor, Walk};
+use super::run::{RunCursor, Walk, versions};
 use super::value::ValueRef;
 use crate::base::{boxed::boxed, time::Timestamp};
 use crate::error::Result;
@@ -91,7 +91,7 @@ impl Source {
         }
     }
 
-    /// See [`Merge::step_back`]. In an SSTable it is a plain step: a flush leaves few old versions.
+    /// See [`Merge::step_back`].
     #[inline]
     fn step_back(&mut self, seen_by: (&View, &Provisional), is_far: bool) -> Result<Walk> {
         if let Source::Memory(source) = self
@@ -100,7 +100,10 @@ impl Source {
             source.same_key = true;
             return Ok(Walk::Entry);
         }
-        self.step()
+        match self {
+            Source::Run(run) if is_far => versions::retreat_in_key(run, seen_by),
+            Source::Run(_) | Source::Memory(_) => self.step(),
+        }
     }
 
     /// See [`Merge::skip_to`]. [`Source::arrive`] must follow.

@@ -5,6 +5,7 @@
 //!
 //! Invariant: between two calls the cursor stands on an entry, or is deferred, or waits for a block at `stage`, or is at its end.
 
+pub mod versions;
 mod walk;
 pub mod whole;
 

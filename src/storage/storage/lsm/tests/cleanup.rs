@@ -3,7 +3,7 @@
 use super::{open, row_key, scan, simulated, write_rows};
 use crate::{
     base::{ids::StorageId, time::Timestamp},
-    storage::lsm::{Direction, Lsm, Options, View},
+    storage::lsm::{Direction, Lsm, Options, Resolution, View},
 };
 use std::time::Duration;
 
@@ -40,10 +40,40 @@ fn a_scan_seeks_past_long_version_chains() {
         }
         lsm.flush().await.unwrap();
         assert_eq!(lsm.statistics().entries, 50_000, "the horizon keeps them all");
-        let (rows, skipped) = rows_and_skips(&lsm, 5001, Direction::Forward).await;
-        assert!(rows == 10 && skipped <= 10 * 30, "{rows} rows, {skipped} skipped");
-        for snapshot in [2, 9, 10, 11, 12, 2500, 5001] {
-            assert_eq!(scan(&lsm, 1, snapshot, Direction::Forward).await, at(snapshot));
+        for direction in [Direction::Forward, Direction::Backward] {
+            let (rows, skipped) = rows_and_skips(&lsm, 5001, direction).await;
+            assert!(rows == 10 && skipped <= 10 * 30, "{direction:?}: {rows} rows, {skipped} skipped");
+            for snapshot in [2, 9, 10, 11, 12, 2500, 5001] {
+                assert_eq!(scan(&lsm, 1, snapshot, direction).await, at(snapshot), "{direction:?}");
+            }
+        }
+        lsm.close().await.unwrap();
+    });
+}
+
+/// The versions of each row span blocks, SSTables and the memtable. Some are tombstones, and some are undecided.
+#[test]
+fn a_seek_in_a_version_chain_finds_the_version_of_every_snapshot() {
+    simulated(|env| async move {
+        let options = options();
+        let lsm = open(&env, &options).await;
+        let is_open = |at: u64| at % 7 < 2 && at > 2;
+        let value = |at: u64| (!at.is_multiple_of(5)).then(|| [at.to_be_bytes(); 16].concat());
+        for at in 2..600 {
+            if is_open(at) {
+                options.retention.provisional.borrow_mut().set(Timestamp(at), Resolution::Open);
+            }
+            write_rows(&lsm, 1, 0..3, value(at).as_deref(), at);
+            if at.is_multiple_of(280) {
+                lsm.flush().await.unwrap();
+            }
+        }
+        for snapshot in 2..600 {
+            let newest = (2..=snapshot).rfind(|at| !is_open(*at)).and_then(value);
+            let expected = newest.map_or(Vec::new(), |value| vec![value; 3]);
+            for direction in [Direction::Backward, Direction::Forward] {
+                assert_eq!(scan(&lsm, 1, snapshot, direction).await, expected, "{snapshot} {direction:?}");
+            }
         }
         lsm.close().await.unwrap();
     });
