@@ -1,11 +1,14 @@
 //! Old versions and tombstones stop costing reads.
 
-use super::{open, row_key, scan, simulated, write_rows};
+use super::{Random, open, row_key, scan, simulated, tiny, write_rows};
 use crate::{
     base::{ids::StorageId, time::Timestamp},
-    storage::lsm::{Direction, Lsm, Options, Resolution, View},
+    storage::{
+        log::LogPosition,
+        lsm::{Direction, Lsm, Options, Resolution, View},
+    },
 };
-use std::time::Duration;
+use std::{path::Path, rc::Rc, time::Duration};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -49,6 +52,41 @@ fn a_scan_seeks_past_long_version_chains() {
         }
         lsm.close().await.unwrap();
     });
+}
+
+/// Blocks and SSTables have random shapes, and long keys spread the versions of a row over several index blocks.
+#[test]
+fn seeks_in_random_version_chains_find_the_version_of_every_snapshot() {
+    for seed in 1..=12_u64 {
+        simulated(|env| async move {
+            let options = tiny(Path::new("/lsm"), Rc::default(), seed);
+            let (lsm, mut random) = (open(&env, &options).await, Random(seed));
+            let mut commits: Vec<(u64, u64, Option<Vec<u8>>)> = Vec::new();
+            for at in (2..1200_u64).step_by(2) {
+                let (row, value) = (random.below(3), (!random.one_in(5)).then(|| at.to_be_bytes().to_vec()));
+                let resolve = |resolution| options.retention.provisional.borrow_mut().set(Timestamp(at), resolution);
+                match random.below(8) {
+                    0 => resolve(Resolution::Aborted),
+                    1 => {
+                        resolve(Resolution::Committed(Timestamp(at + 1)));
+                        commits.push((row, at + 1, value.clone()));
+                    }
+                    _ => commits.push((row, at, value.clone())),
+                }
+                let key = [row_key(1, row), vec![7; seed as usize % 2 * 400]].concat();
+                lsm.apply([(&key[..], value.as_deref())], Timestamp(at), LogPosition(at));
+                if at.is_multiple_of(250) {
+                    lsm.flush().await.unwrap();
+                }
+            }
+            for snapshot in (2..1200_u64).step_by(23) {
+                let newest = |row: u64| commits.iter().rfind(|it| it.0 == row && it.1 <= snapshot)?.2.clone();
+                let expected = Vec::from_iter((0..3).rev().filter_map(newest));
+                assert_eq!(scan(&lsm, 1, snapshot, Direction::Backward).await, expected, "seed {seed} at {snapshot}");
+            }
+            lsm.close().await.unwrap();
+        });
+    }
 }
 
 /// The versions of each row span blocks, SSTables and the memtable. Some are tombstones, and some are undecided.
