@@ -102,7 +102,7 @@ impl Shard {
     /// by. Until then the range is remembered: of [`DELETED_RANGES_MAX`](crate::base::limits::DELETED_RANGES_MAX) in a tablet
     /// further ones wait, and fail with 53400 when transactions or scans that are open for long keep it from getting on. So this
     /// is for many keys; few are removed with [`Shard::local_batch`]. With history or a replication slot, a tree that is close to
-    /// that limit deletes the keys one by one in a transaction instead.
+    /// that limit deletes the keys one by one in a transaction instead. At the limit, a steady writer of them can fail it with 40001.
     ///
     /// It is ordered after the existing versions, as other writes are. It fails with 40001 while the bucket is being moved or is
     /// spread over several tablets, and while a transaction that is too long for one log record is writing to the table.

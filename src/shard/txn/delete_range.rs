@@ -89,7 +89,7 @@ impl Transactions {
     /// Waits until the tree may have another range.
     async fn room_for_range(&self) -> Result<(), Failure> {
         let begun = self.0.env.now();
-        while self.ranges() >= DELETED_RANGES_MAX {
+        while !self.has_room_for_range() {
             if self.0.env.now().saturating_sub(begun) > PATIENCE {
                 return Err(too_many_ranges(&self.0.lsm.damage()));
             }
@@ -99,9 +99,14 @@ impl Transactions {
         Ok(())
     }
 
-    /// Whether the tree is close to its limit of deleted ranges. The rest is for deletions that have begun.
+    /// Whether the tree is close to its limit of deleted ranges. The rest is for deletions that have begun, or that conflict key by key.
     pub fn has_many_ranges(&self) -> bool {
         self.ranges() >= DELETED_RANGES_MAX / 4 * 3
+    }
+
+    /// Whether the tree takes another range without a wait.
+    pub fn has_room_for_range(&self) -> bool {
+        self.ranges() < DELETED_RANGES_MAX
     }
 
     fn ranges(&self) -> usize {
@@ -116,7 +121,7 @@ impl Transactions {
         writes: &mut Vec<Write>,
     ) -> Result<Tried<Ticket>, Failure> {
         self.check_leads()?;
-        if self.ranges() >= DELETED_RANGES_MAX {
+        if !self.has_room_for_range() {
             return Ok(Tried::Read);
         }
         if let Some(gate) = self.unsure(storage) {

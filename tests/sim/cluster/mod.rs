@@ -142,6 +142,8 @@ mod queue_program_tests;
 #[cfg(test)]
 mod queue_tests;
 #[cfg(test)]
+mod range_deletion_tests;
+#[cfg(test)]
 mod read_committed_tests;
 #[cfg(test)]
 mod read_tests;

@@ -13,6 +13,7 @@ pub mod batch;
 pub mod found;
 mod layout;
 mod multi;
+mod mutex;
 pub mod ordered;
 mod read;
 mod scan;
@@ -49,13 +50,15 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 const FIRST_PAUSE: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// What the key-value calls of one core reuse.
+/// What the key-value calls of one core share.
 #[derive(Default)]
 pub(super) struct RecordCache {
     /// With the catalog that it was resolved in.
     layout: RefCell<Option<(Arc<Catalog>, Rc<RecordLayout>)>>,
     /// Room for the keys and rows of an unsynced batch.
     encoded: Cell<Vec<u8>>,
+    /// Held while a range is replaced key by key.
+    replacing: mutex::FairMutex,
 }
 
 /// The table as this core's catalog has it.

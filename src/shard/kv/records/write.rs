@@ -191,9 +191,10 @@ pub async fn replace_range_here(
     bounds: (&[u8], Option<&[u8]>),
     changes: &[Change<'_>],
 ) -> Result<()> {
-    let mut retry = Retry::default();
-    while let Some(error) = try_replace_range(kv, bucket, bounds, changes).await? {
+    let (mut retry, mut is_retry) = (Retry::default(), false);
+    while let Some(error) = try_replace_range(kv, bucket, bounds, changes, is_retry).await? {
         boxed(retry.after(kv, error)).await?;
+        is_retry = true;
     }
     Ok(())
 }
@@ -204,6 +205,7 @@ async fn try_replace_range(
     bucket: PartitionId,
     (from, to): (&[u8], Option<&[u8]>),
     changes: &[Change<'_>],
+    is_retry: bool,
 ) -> Result<Option<Error>> {
     let layout = writable_layout(kv)?;
     layout.check_ordered("deleting a range of keys")?;
@@ -234,7 +236,10 @@ async fn try_replace_range(
         let settings = &kv.router().topology().settings;
         settings.slots.generation().is_some() || !settings.history_retention().is_zero()
     };
-    if tablet.transactions.has_many_ranges() && keeps_ranges() {
+    // A steady writer in the range can fail every transaction, so a retry uses the last ranges.
+    let takes_range =
+        if is_retry { tablet.transactions.has_room_for_range() } else { !tablet.transactions.has_many_ranges() };
+    if !takes_range && keeps_ranges() {
         return Ok(boxed(replace_key_by_key(kv, &layout, tablet.id, &span, keys, writes)).await.err());
     }
     let deleted = tablet.transactions.delete_range(keys, writes, &span, &layout.tables()).await;
@@ -252,6 +257,8 @@ async fn replace_key_by_key(
 ) -> Result<()> {
     // The catalog that the layout was resolved in: nothing has waited since.
     let mut batch = WriteBatch::new(kv.router().catalog(), layout.tables().to_vec());
+    // Two replacements that write different keys would not conflict, and the keys of both would stay.
+    let _guard = kv.record_cache().replacing.lock().await;
     let mut transaction = Transaction::begin_current(kv).await?;
     let view = transaction.view();
     transaction.begin_statement();
@@ -267,7 +274,9 @@ async fn replace_key_by_key(
             transaction.send(&mut batch, None, Some(RETRY_TIME_MAX)).await?;
         }
         batch.push_all(writes)?;
-        transaction.send(&mut batch, None, Some(RETRY_TIME_MAX)).await
+        transaction.send(&mut batch, None, Some(RETRY_TIME_MAX)).await?;
+        // A new leader has its own mutex.
+        led_here(kv, tablet, "partition").map(drop)
     };
     if let Err(error) = sending.await {
         transaction.rollback().await;
