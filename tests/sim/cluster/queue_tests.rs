@@ -142,7 +142,7 @@ fn polls_step_over_few_dead_entries_on_three_nodes() {
 #[test]
 fn the_steps_of_a_poll_do_not_grow_with_the_cores() {
     let (node, cluster) = (Shape::Single { cores: 64 }, Shape::Cluster { nodes: 3, cores: 16 });
-    for (shape, jobs, spacing) in [(node, 1, 80), (node, 90, 20), (node, 500, 5), (cluster, 90, 20)] {
+    for (shape, jobs, spacing) in [(node, 1, 80), (node, 90, 20), (node, 500, 5), (cluster, 500, 5)] {
         with_meter(shape, move |meter| async move {
             let last = jobs * spacing;
             meter.setup(&[TABLE[0], TABLE[1], &insert(&format!("1, {}", last + spacing - 1))]).await;

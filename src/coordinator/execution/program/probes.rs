@@ -28,7 +28,7 @@ use crate::{
 /// The most cores that are asked, and the most entries that they may send together. The merge does not yield.
 const CORES_MAX: usize = 64;
 const MERGED_ENTRIES_MAX: usize = 8 * BATCH_ROWS;
-/// Besides their first entries, the cores of a single node read at most so many pages at first, and a page counts as at least so long.
+/// Besides their first entries, the cores read at most so many pages at first, and a page counts as at least so long.
 const SPARE_PAGES: usize = 8;
 const PAGE_ENTRIES_MIN: usize = 10;
 /// Room for the entries of most reads.
@@ -131,10 +131,8 @@ impl<'a> Probes<'a> {
         let (count, is_even) =
             (cores().count(), self.homes.is_empty() && !self.layout.entries.partitioner().is_ordered());
         // A second call to another node costs as much as a hundred entries.
-        let share = match router.has_other_nodes() {
-            true => 2 * share(wanted, count),
-            false => share(wanted, count).min(share_max(wanted, count)),
-        };
+        let margin = if router.has_other_nodes() { 2 } else { 1 };
+        let share = (margin * share(wanted, count)).min(share_max(wanted, count));
         let limit = if self.is_page && is_even { wanted.min(share) } else { wanted };
         if count > CORES_MAX || count * limit > MERGED_ENTRIES_MAX {
             return Err(Stop::Declined);
