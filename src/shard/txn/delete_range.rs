@@ -89,7 +89,7 @@ impl Transactions {
     /// Waits until the tree may have another range.
     async fn room_for_range(&self) -> Result<(), Failure> {
         let begun = self.0.env.now();
-        while !self.has_room_for_range() {
+        while self.ranges() >= DELETED_RANGES_MAX {
             if self.0.env.now().saturating_sub(begun) > PATIENCE {
                 return Err(too_many_ranges(&self.0.lsm.damage()));
             }
@@ -99,14 +99,14 @@ impl Transactions {
         Ok(())
     }
 
-    /// Whether the tree is close to its limit of deleted ranges. The rest is for deletions that have begun, or that conflict key by key.
+    /// Whether the tree is close to its limit of deleted ranges.
     pub fn has_many_ranges(&self) -> bool {
         self.ranges() >= DELETED_RANGES_MAX / 4 * 3
     }
 
-    /// Whether the tree takes another range without a wait.
-    pub fn has_room_for_range(&self) -> bool {
-        self.ranges() < DELETED_RANGES_MAX
+    /// Whether a deletion that has failed key by key may still take a range. The last few are for deletions that have begun.
+    pub fn has_spare_range(&self) -> bool {
+        self.ranges() < DELETED_RANGES_MAX / 16 * 15
     }
 
     fn ranges(&self) -> usize {
@@ -121,7 +121,7 @@ impl Transactions {
         writes: &mut Vec<Write>,
     ) -> Result<Tried<Ticket>, Failure> {
         self.check_leads()?;
-        if !self.has_room_for_range() {
+        if self.ranges() >= DELETED_RANGES_MAX {
             return Ok(Tried::Read);
         }
         if let Some(gate) = self.unsure(storage) {

@@ -199,7 +199,7 @@ pub async fn replace_range_here(
     Ok(())
 }
 
-/// `Some` has the error of a transaction, which another attempt may avoid.
+/// `Some` has the error of a transaction or of a retry, which another attempt may avoid.
 async fn try_replace_range(
     kv: &Kv,
     bucket: PartitionId,
@@ -238,12 +238,13 @@ async fn try_replace_range(
     };
     // A steady writer in the range can fail every transaction, so a retry uses the last ranges.
     let takes_range =
-        if is_retry { tablet.transactions.has_room_for_range() } else { !tablet.transactions.has_many_ranges() };
+        if is_retry { tablet.transactions.has_spare_range() } else { !tablet.transactions.has_many_ranges() };
     if !takes_range && keeps_ranges() {
         return Ok(boxed(replace_key_by_key(kv, &layout, tablet.id, &span, keys, writes)).await.err());
     }
     let deleted = tablet.transactions.delete_range(keys, writes, &span, &layout.tables()).await;
-    deleted.map(|()| None).map_err(|failure| tablet.error(failure))
+    let deleted = deleted.map_err(|failure| tablet.error(failure));
+    if is_retry { Ok(deleted.err()) } else { deleted.map(|()| None) }
 }
 
 /// Deletes the rows that a range has in a current snapshot, and then makes the writes, in one transaction.
