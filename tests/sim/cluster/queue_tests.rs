@@ -102,7 +102,7 @@ fn check_polls(shape: Shape, readers_node: usize) {
         queue.run("DELETE FROM job WHERE id <= 500 OR id > 800 OR id % 5 > 0").await;
         // The steps of the automatic ANALYZE must not count as those of a poll.
         queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
-        assert!(queue.poll_both_ends(505, 800).await > 2000, "the control: the first polls meet the dead entries");
+        assert!(queue.poll_both_ends(505, 800).await > 1000, "the control: the first polls meet the dead entries");
 
         queue.run(&insert("200, 1000, 800")).await;
         queue.poll("SELECT id FROM job ORDER BY id LIMIT 1", 200).await;
@@ -168,6 +168,27 @@ fn the_steps_of_a_poll_do_not_grow_with_the_cores() {
             queue.run(next).await;
             for job in 1..=jobs.min(90) {
                 queue.poll(&format!("DELETE FROM job WHERE id = ({next}) RETURNING id"), job * spacing).await;
+            }
+        });
+    }
+}
+
+/// Each poll reads one job further than the one before. The automatic ANALYZE does not read the index.
+#[test]
+fn later_polls_step_over_few_entries_between_jobs_that_are_far_apart() {
+    for shape in [Shape::Single { cores: 2 }, Shape::Cluster { nodes: 3, cores: 1 }] {
+        with_meter(shape, |meter| async move {
+            meter.setup(&[TABLE[0], TABLE[1], &insert("1, 5000")]).await;
+            let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
+            ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
+            queue.run("DELETE FROM job WHERE id % 100 > 0").await;
+            queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
+            let next = "SELECT id FROM job ORDER BY due LIMIT 1 FOR UPDATE SKIP LOCKED";
+            let poll = format!("DELETE FROM job WHERE id = ({next}) RETURNING id");
+            assert!(queue.run(&poll).await.1 > 1000, "the control: the first poll meets dead entries");
+            queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
+            for job in 2..=50 {
+                queue.poll(&poll, 100 * job).await;
             }
         });
     }

@@ -38,7 +38,7 @@ const MEMTABLE_SAMPLES: usize = 256;
 /// How often a waiting cleanup checks the horizon.
 const HORIZON_POLL: Duration = Duration::from_millis(500);
 /// The task rests this many times as long as a cleanup took.
-const REST_FACTOR: u32 = 9;
+pub(super) const REST_FACTOR: u32 = 9;
 /// After every key.
 pub const KEY_MAX: &[u8] = &[0xFF; 16];
 
@@ -77,6 +77,7 @@ impl DeadRanges {
 pub struct Cleanup {
     /// Where scans need not look until the dead entries are removed.
     pub gaps: super::cursor::Gaps,
+    pub lookaheads: super::cursor::Lookaheads,
     /// Since the last cleanup.
     ranges: RefCell<DeadRanges>,
     skipped: Cell<u64>,
@@ -142,13 +143,18 @@ fn is_worth_a_flush(entries: usize, bytes: usize) -> bool {
 
 type Ranges = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Runs until it is cancelled. It holds no files, so that may happen at any point.
+/// Runs until it is cancelled. It writes no files, so that may happen at any point.
 pub async fn run(engine: Rc<Engine>) {
+    // A cleanup may wait hours for the horizon, and lookaheads must go on.
+    futures_lite::future::or(engine.cleanup.lookaheads.run(&engine), clean_when_due(&engine)).await;
+}
+
+async fn clean_when_due(engine: &Engine) {
     let cleanup = &engine.cleanup;
     let mut examined_at = 0;
     loop {
         let (wanted, written) = (cleanup.wanted.wait(), engine.applied_bytes.get());
-        let mut due = resident_ranges(&engine).or_else(|| skipped_ranges(&engine));
+        let mut due = resident_ranges(engine).or_else(|| skipped_ranges(engine));
         if due.is_none() {
             let is_large = is_worth_a_flush(engine.current().active.len(), engine.current().active.bytes());
             if !cleanup.has_new_deletes.get() && (written == examined_at || !is_large) {
@@ -159,12 +165,12 @@ pub async fn run(engine: Rc<Engine>) {
                 && (engine.applied_bytes.get() - written) * 100 < engine.options.memtable_bytes
             {
                 examined_at = engine.applied_bytes.get();
-                due = boxed(deleted_in_memtable(&engine)).await;
+                due = boxed(deleted_in_memtable(engine)).await;
             }
         }
         // Boxed: a core may have thousands of trees whose tasks only wait.
         if let Some(ranges) = due
-            && let Err(error) = boxed(clean(&engine, ranges)).await
+            && let Err(error) = boxed(clean(engine, ranges)).await
         {
             tracing::debug!(%error, "dead entries stay for now");
             engine.env.sleep(PAUSE).await;

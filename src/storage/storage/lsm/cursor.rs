@@ -13,11 +13,13 @@
 //! Invariant: every key is shown once at most; an error is final.
 
 mod gaps;
+mod lookahead;
 mod margin;
 mod sources;
 mod survey;
 
 pub use gaps::Gaps;
+pub use lookahead::Lookaheads;
 pub use sources::Range;
 pub(super) use sources::merge_of;
 pub use survey::Runs;
@@ -76,6 +78,8 @@ pub struct Cursor {
     cleanup: Rc<Cleanup>,
     survey: Survey,
     progress: Progress,
+    /// After so many steps `try_next` returns `Step::Load`, so that a lookahead can yield. `u64::MAX` for all other cursors.
+    pause_at: u64,
     direction: Direction,
     ended: bool,
     has_passed_newer: bool,
@@ -139,6 +143,7 @@ impl Cursor {
             origin: asked.unwrap_or(near),
             cleanup,
             progress,
+            pause_at: u64::MAX,
             is_changing: false,
             direction,
             ended: false,
@@ -245,7 +250,20 @@ impl Cursor {
                 self.survey.pass(key, dead_since(&self.deleted, key, seen), self.progress);
             }
             self.progress.skipped += u64::from(is_final || seen.is_some());
+            if self.must_pause() {
+                return Ok(Step::Load);
+            }
         }
+    }
+
+    #[inline]
+    fn must_pause(&self) -> bool {
+        self.is_lookahead() && (self.progress.skipped >= self.pause_at || self.has_passed_newer)
+    }
+
+    #[inline]
+    fn is_lookahead(&self) -> bool {
+        self.pause_at < u64::MAX
     }
 
     /// Where other sources may have the last key that `drain` passed, it must be known. (Of a block it is one before, which does
@@ -263,6 +281,9 @@ impl Cursor {
         let mut old_versions = 0;
         loop {
             if !self.fresh {
+                if self.must_pause() {
+                    return Ok(Step::Load);
+                }
                 let is_far = old_versions >= STEPS_PER_SEEK;
                 old_versions %= STEPS_PER_SEEK;
                 let walk = self.merge.step_back((&self.view, &self.retention.provisional.borrow()), is_far)?;
@@ -442,9 +463,15 @@ impl Cursor {
 
     fn report_skipped(&mut self) {
         let (gaps, mut dead) = (&self.cleanup.gaps, self.progress.skipped);
+        if self.is_lookahead() {
+            // Its steps are no statement's cost, so they neither count nor justify a cleanup.
+            self.survey.publish(gaps, &self.snapshot, &self.origin, self.progress, self.ended);
+            return;
+        }
         self.cleanup.skipped_total.update(|total| total + dead);
         if self.survey.has_findings() {
-            self.survey.publish(gaps, &self.snapshot, &self.origin, self.progress, self.ended);
+            let entries = self.survey.publish(gaps, &self.snapshot, &self.origin, self.progress, self.ended);
+            self.cleanup.lookaheads.note_scan(gaps, (&self.origin, self.direction), self.progress, entries);
             // Gaps free no space, and without writes only a cleanup does.
             if self.progress.saved > 0 && gaps.count_scan() {
                 dead += self.progress.saved.min(u32::MAX.into());

@@ -260,6 +260,11 @@ impl Gaps {
         self.indexes.borrow().get(&index).is_none_or(|index| index.gaps.len() < FEW_GAPS)
     }
 
+    /// The gaps of all indexes.
+    pub fn count(&self) -> usize {
+        self.indexes.borrow().values().map(|index| index.gaps.len()).sum()
+    }
+
     /// False if the key's index has no gaps.
     #[inline]
     pub fn may_have(&self, key: &[u8]) -> bool {

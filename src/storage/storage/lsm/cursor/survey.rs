@@ -232,7 +232,7 @@ impl Survey {
         Some(Gap::new(start, end, Moment { snapshot: Timestamp::MIN, ..self.reader }, 0))
     }
 
-    /// Turns the runs into gaps.
+    /// Turns the runs into gaps, and returns their entries.
     pub fn publish(
         &mut self,
         gaps: &Gaps,
@@ -240,9 +240,9 @@ impl Survey {
         origin: &Bound<Vec<u8>>,
         progress: Progress,
         has_ended: bool,
-    ) {
+    ) -> u64 {
         self.end_run(progress, |_| has_ended);
-        let Some(mut runs) = self.runs.take() else { return };
+        let Some(mut runs) = self.runs.take() else { return 0 };
         if progress.dead() < progress.found {
             runs.finished.retain(|run| run.entries >= LONG_RUN_ENTRIES || run.is_leading && progress.is_short());
         }
@@ -252,10 +252,10 @@ impl Survey {
         let is_traced = gaps.is_traced(self.reader.state);
         let first = runs.first.take().filter(|_| is_traced && takes_small && progress.is_short());
         let (margin, active) = (first.and_then(|first| self.margin(snapshot, origin, &first)), &snapshot.active);
-        if (entries >= NEW_ENTRIES_MIN || entries > 0 && takes_small || margin.is_some())
+        let is_recorded = (entries >= NEW_ENTRIES_MIN || entries > 0 && takes_small || margin.is_some())
             && is_traced
-            && active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none()
-        {
+            && active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none();
+        if is_recorded {
             for run in &runs.finished {
                 let (start, end) = (&runs.bounds[run.start.clone()], &runs.bounds[run.end.clone()]);
                 gaps.add(Gap::new(start, end, Moment { snapshot: run.since, ..self.reader }, run.entries));
@@ -270,5 +270,6 @@ impl Survey {
             runs.bounds.clear();
             self.spare.give_back_dead_runs(runs);
         }
+        if is_recorded { entries } else { 0 }
     }
 }

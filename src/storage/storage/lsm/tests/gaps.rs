@@ -136,6 +136,44 @@ fn polls_of_a_margin_or_a_part_of_a_gap_lead_to_one_cleanup_of_all_of_it() {
     }
 }
 
+/// Each poll takes one job and ends before the next, as a poll of timers does.
+#[test]
+fn a_lookahead_finds_the_runs_that_later_polls_reach() {
+    for (direction, flushes) in DIRECTIONS.into_iter().flat_map(|direction| (0..3).map(move |it| (direction, it))) {
+        // The control: without a pause between the polls, no lookahead runs.
+        for pauses in [true, false] {
+            simulated(|env| async move {
+                let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+                write_rows(&lsm, 1, 1..8200, Some(b"job"), 2);
+                if flushes > 0 {
+                    lsm.flush().await.unwrap();
+                }
+                (0..41).for_each(|job| write_rows(&lsm, 1, 200 * job + 1..200 * (job + 1), None, 3));
+                if flushes > 1 {
+                    lsm.flush().await.unwrap();
+                }
+                let mut most = 0;
+                for taken in 0..40 {
+                    let (row, all) = (200 * (taken + 1), index_of(&row_key(1, 0)));
+                    let (row, keys) = match direction {
+                        Direction::Forward => (row, all.start..row_key(1, row + 1)),
+                        Direction::Backward => (8200 - row, row_key(1, 8200 - row)..all.end),
+                    };
+                    let (job, steps) = poll(&lsm, 3 + taken, keys, direction).await;
+                    assert_eq!(job, Some(row_key(1, row)));
+                    most = most.max(if taken > 0 { steps } else { 0 });
+                    write_rows(&lsm, 1, row..row + 1, None, 4 + taken);
+                    if pauses {
+                        env.sleep(Duration::from_secs(1)).await;
+                    }
+                }
+                assert_eq!(most <= 10, pauses, "{direction:?}, {flushes} flushes: {most}");
+                lsm.close().await.unwrap();
+            });
+        }
+    }
+}
+
 type Rows = BTreeMap<u64, Option<Vec<u8>>>;
 
 /// A tree, and what each snapshot must find in it.
@@ -277,10 +315,18 @@ impl Model {
         true
     }
 
+    /// Starts a lookahead, which the next steps may meet while it waits for a block.
+    async fn look_ahead(&mut self, env: &Env) {
+        let origin = Bound::Included(key(self.random.below(self.keys)));
+        self.lsm.engine().cleanup.lookaheads.request(&origin, DIRECTIONS[self.random.below(2) as usize]);
+        env.sleep(Duration::from_micros(self.random.below(300))).await;
+    }
+
     async fn step(&mut self, env: &Env) -> bool {
         match self.random.below(100) {
             0 => self.lsm.flush().await.unwrap(),
             1 if self.open.is_none() => self.delete_range(),
+            40..44 if !self.keeps_gaps => self.look_ahead(env).await,
             2..10 if !self.keeps_gaps => self.transact(env).await,
             10..14 => {
                 let Some((version, writes)) = self.open.clone() else { return true };
