@@ -24,6 +24,7 @@ mod keepalive;
 pub mod line_log;
 pub mod lock;
 mod memory;
+pub mod mutex;
 mod net;
 mod peer;
 pub mod private;

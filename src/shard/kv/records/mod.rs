@@ -13,7 +13,6 @@ pub mod batch;
 pub mod found;
 mod layout;
 mod multi;
-mod mutex;
 pub mod ordered;
 mod read;
 mod scan;
@@ -35,6 +34,7 @@ use super::Kv;
 use crate::{
     base::{boxed::boxed, ids::TabletId, sqlstate::SqlState},
     catalog::Catalog,
+    env::mutex::FairMutex,
     error::{Error, Result},
     tablet::Tablet,
 };
@@ -58,7 +58,7 @@ pub(super) struct RecordCache {
     /// Room for the keys and rows of an unsynced batch.
     encoded: Cell<Vec<u8>>,
     /// Held while a range is replaced key by key.
-    replacing: mutex::FairMutex,
+    replacing: FairMutex,
 }
 
 /// The table as this core's catalog has it.

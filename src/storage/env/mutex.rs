@@ -1,13 +1,14 @@
 //! A mutex for the tasks of one core. It is granted in the order of the requests, so a caller in a loop starves no other.
 
-use crate::env::signal::Signal;
+use super::signal::Signal;
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
 };
 
+/// It guards no data: the holder of its [`Guard`] has the turn.
 #[derive(Default)]
-pub(super) struct FairMutex {
+pub struct FairMutex {
     /// The lowest ticket holds the mutex.
     tickets: RefCell<BTreeSet<u64>>,
     next_ticket: Cell<u64>,
@@ -15,12 +16,13 @@ pub(super) struct FairMutex {
 }
 
 /// Releases the mutex, or withdraws the request for it, when it is dropped.
-pub(super) struct Guard<'a> {
+pub struct Guard<'a> {
     mutex: &'a FairMutex,
     ticket: u64,
 }
 
 impl FairMutex {
+    /// Waits until all earlier requests are released or withdrawn.
     pub async fn lock(&self) -> Guard<'_> {
         let guard = Guard { mutex: self, ticket: self.next_ticket.replace(self.next_ticket.get() + 1) };
         self.tickets.borrow_mut().insert(guard.ticket);
