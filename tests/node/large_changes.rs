@@ -28,27 +28,20 @@ fn has_to_wait(client: &mut Client, text: &str) -> bool {
     result.inspect_err(|error| assert_eq!(error.code().map(|it| it.code()), Some("55P03"), "{error:?}")).is_err()
 }
 
-/// A scan of the table would step over the deleted rows, which an old snapshot keeps.
-fn check_constraints_use_indexes(nodes: &[&Node], first: &mut Client, second: &mut Client) {
+/// A scan of the table would read the uncommitted rows, of which the statistics know nothing.
+fn check_constraints_use_indexes(nodes: &[&Node], first: &mut Client) {
     run(
         first,
         "CREATE TABLE parent (id int PRIMARY KEY);
         CREATE TABLE child (parent int REFERENCES parent ON DELETE CASCADE, place int UNIQUE DEFERRABLE);
         CREATE INDEX ON child (parent)",
     );
-    run(
-        first,
-        "INSERT INTO parent SELECT generate_series(1, 200); INSERT INTO child SELECT NULL FROM generate_series(1, 500)",
-    );
-    run(second, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM child");
-    run(first, "DELETE FROM child");
+    run(first, "INSERT INTO parent SELECT generate_series(1, 200)");
     let scans = |client: &mut Client, text: &str| {
-        // Only the first scan steps over a deleted row.
-        run(client, "INSERT INTO child SELECT NULL FROM generate_series(1, 500)");
-        run(client, "DELETE FROM child");
-        let before = total(nodes, "skipped_versions_total");
-        run(client, &format!("BEGIN; {text}; ROLLBACK"));
-        total(nodes, "skipped_versions_total") >= before + 500
+        run(client, "BEGIN; INSERT INTO child SELECT NULL FROM generate_series(1, 3000)");
+        let before = total(nodes, "scanned_rows_total");
+        run(client, &format!("{text}; ROLLBACK"));
+        total(nodes, "scanned_rows_total") >= before + 3000
     };
     let change = "INSERT INTO child SELECT id, id FROM parent; DELETE FROM parent";
     // An automatic ANALYZE may scan the table during some attempts.
@@ -56,7 +49,6 @@ fn check_constraints_use_indexes(nodes: &[&Node], first: &mut Client, second: &m
     run(first, "ANALYZE child");
     assert!((0..5).any(|_| !scans(first, change)), "with the statistics of an empty table");
     assert!((0..5).any(|_| scans(first, "SELECT * FROM child")));
-    run(second, "COMMIT");
 }
 
 fn check_conflicts_after_spill(nodes: &[&Node], first: &mut Client, second: &mut Client) {
@@ -167,7 +159,7 @@ fn check_all(nodes: &[&Node]) {
         };
         assert!((0..nodes.len()).any(|_| catch_unwind(AssertUnwindSafe(&attempt)).is_ok()));
     };
-    check(&|first, second| check_constraints_use_indexes(nodes, first, second));
+    check(&|first, _| check_constraints_use_indexes(nodes, first));
     check(&|first, second| check_conflicts_after_spill(nodes, first, second));
     check(&|first, _| check_changed_keys(first));
     check(&|first, second| check_unique_table_lock(nodes[nodes.len() / 2], first, second));

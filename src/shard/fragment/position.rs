@@ -85,6 +85,8 @@ pub(super) struct Position {
     pub range_entries_max: Option<usize>,
     /// See [`Scan::leave_unread`].
     pub unread: Unread,
+    /// See [`Scan::set_page`].
+    pub is_page: bool,
     /// Of a skip scan.
     pub skip: Option<Box<Skip>>,
     /// That of the scans that have ended.
@@ -195,6 +197,7 @@ impl Position {
                         true => transactions.resume_scan(view, range, direction).await,
                     };
                     scan.leave_unread(self.unread);
+                    scan.set_page(self.is_page);
                     (lane.part, lane.counted) = (part, 0);
                     lane.scan.insert(scan)
                 }

@@ -187,6 +187,7 @@ impl Source {
             None => {
                 self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
                 (self.position.skip, self.position.unread) = (skip, self.unread);
+                self.position.is_page = (2..BATCH_ROWS).contains(&self.plan.first_rows);
                 self.position.range_entries_max = most.and_then(|most| usize::try_from(most.as_integer()?).ok());
             }
             Some(points) => points.extend(ranges.into_iter().rev().filter_map(|(part, (start, _))| match start {

@@ -194,6 +194,12 @@ impl Scan {
         if self.overlay.is_some() || self.joiner.is_some() { self.try_next_whole() } else { self.try_next_stored() }
     }
 
+    /// See [`Cursor::set_page`].
+    #[inline]
+    pub(crate) fn set_page(&mut self, is_page: bool) {
+        self.cursor.set_page(is_page);
+    }
+
     /// Declares the columns that the reader does not decode, before the first step. Their long values are not read.
     #[inline]
     pub(crate) fn leave_unread(&mut self, unread: Unread) {

@@ -36,6 +36,11 @@ impl Queue {
         self.meter.shards().map(|shard| shard.tablets().tree_statistics().skipped_entries).sum()
     }
 
+    /// Also those of lookaheads.
+    fn all_steps(&self) -> u64 {
+        self.steps() + self.meter.shards().map(|shard| shard.tablets().tree_statistics().lookahead_entries).sum::<u64>()
+    }
+
     /// The result of a statement, and the entries that it has stepped over.
     async fn run(&mut self, text: &str) -> (String, u64) {
         let before = self.steps();
@@ -99,10 +104,12 @@ fn check_polls(shape: Shape, readers_node: usize) {
         queue.run(&insert("1, 1200")).await;
         // This snapshot keeps compaction from removing the dead entries.
         ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
+        let before = queue.all_steps();
         queue.run("DELETE FROM job WHERE id <= 500 OR id > 800 OR id % 5 > 0").await;
         // The steps of the automatic ANALYZE must not count as those of a poll.
         queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
-        assert!(queue.poll_both_ends(505, 800).await > 1000, "the control: the first polls meet the dead entries");
+        queue.poll_both_ends(505, 800).await;
+        assert!(queue.all_steps() - before > 6000, "the control: the first scans meet the dead entries of all indexes");
 
         queue.run(&insert("200, 1000, 800")).await;
         queue.poll("SELECT id FROM job ORDER BY id LIMIT 1", 200).await;
@@ -149,18 +156,19 @@ fn the_steps_of_a_poll_do_not_grow_with_the_cores() {
             meter.setup(&[TABLE[0], TABLE[1], &insert(&format!("1, {}", last + spacing - 1))]).await;
             let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
             ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
+            let before = queue.all_steps();
             queue.run(&format!("DELETE FROM job WHERE id % {spacing} > 0")).await;
-            let before = queue.steps();
             queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
-            // In a cluster, a SELECT that locks reads a whole page of each tablet.
-            let limit = if shape == cluster && jobs > 90 { "LIMIT 10" } else { "LIMIT 1 FOR UPDATE SKIP LOCKED" };
             for (direction, expected) in [("DESC", last), ("ASC", spacing)] {
+                // In a cluster, a SELECT that locks reads a whole page of each tablet, and descending each row costs a step.
+                let reads_many = shape == cluster && jobs > 90 && direction == "DESC";
+                let limit = if reads_many { "LIMIT 10" } else { "LIMIT 1 FOR UPDATE SKIP LOCKED" };
                 let poll = |now: u32| format!("SELECT id FROM job WHERE due <= {now} ORDER BY due {direction} {limit}");
                 queue.run(&poll(10_000)).await;
                 queue.poll(&poll(10_001), expected).await;
             }
             assert!(
-                queue.steps() - before > u64::from(jobs * (spacing - 1)),
+                queue.all_steps() - before > u64::from(jobs * (spacing - 1)),
                 "the control: the first scans meet the dead entries"
             );
             let next = "SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
@@ -193,8 +201,89 @@ fn later_polls_step_over_few_entries_between_jobs_that_are_far_apart() {
     }
 }
 
+const SHAPES: [Shape; 4] = [
+    Shape::Single { cores: 2 },
+    Shape::Single { cores: 16 },
+    Shape::Single { cores: 64 },
+    Shape::Cluster { nodes: 3, cores: 2 },
+];
+
+/// Runs a test on every shape, with a snapshot that keeps compaction from removing dead entries.
+fn with_queue(setup: &'static [&'static str], test: impl AsyncFn(&mut Queue) + Copy + 'static) {
+    for shape in SHAPES {
+        with_meter(shape, move |meter| async move {
+            meter.setup(&[TABLE[0], TABLE[1]]).await;
+            let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
+            ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
+            for text in setup {
+                queue.run(text).await;
+            }
+            queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
+            test(&mut queue).await;
+        });
+    }
+}
+
 #[test]
-fn a_poll_that_sorts_the_queue_takes_one_step_for_each_dead_run() {
+fn a_poll_does_not_step_over_the_batch_that_the_last_one_took() {
+    with_queue(&["CREATE INDEX ON job (state, rank)"], async |queue| {
+        let batch = "SELECT id FROM job WHERE state = 0 ORDER BY rank LIMIT 100 FOR UPDATE SKIP LOCKED";
+        let before = queue.all_steps();
+        for first in (0..1000).step_by(100) {
+            queue.run(&insert(&format!("{first}, {first} + 99"))).await;
+            let (result, steps) = queue.run(&format!("DELETE FROM job WHERE id IN ({batch})")).await;
+            assert!(result == "DELETE 100" && steps <= STEPS_MAX, "{result}, {steps} steps");
+        }
+        assert!(queue.all_steps() - before > 1500, "the control: each batch leaves 200 dead entries");
+    });
+}
+
+#[test]
+fn polls_of_timers_step_over_few_of_the_cancelled_ones() {
+    let setup = &["INSERT INTO job SELECT g, g FROM generate_series(1, 2000) g", "DELETE FROM job WHERE id % 200 > 0"];
+    with_queue(setup, async |queue| {
+        let poll = |now: u32| {
+            let next = format!("SELECT id FROM job WHERE due <= {now} ORDER BY due LIMIT 1 FOR UPDATE SKIP LOCKED");
+            format!("DELETE FROM job WHERE id = ({next}) RETURNING id")
+        };
+        assert!(queue.run(&poll(200)).await.1 > 300, "the control: the first poll meets dead entries");
+        queue.meter.scenario.env.sleep(Duration::from_millis(10)).await;
+        for now in (400..=2000).step_by(200) {
+            queue.poll(&poll(now), now).await;
+        }
+    });
+}
+
+/// These polls read the whole queue, some of it twice.
+#[test]
+fn polls_step_over_few_entries_among_scattered_jobs_that_were_updated_or_are_locked() {
+    let setup = &[
+        "INSERT INTO job SELECT g, g, 0, g FROM generate_series(1, 1800) g",
+        "DELETE FROM job WHERE id % 20 > 0",
+        "UPDATE job SET rank = rank + 1",
+    ];
+    with_queue(setup, async |queue| {
+        let mut other = queue.meter.session(0, 0);
+        ask(&mut other, "BEGIN; SELECT id FROM job ORDER BY id LIMIT 12 FOR UPDATE").await.unwrap();
+        let poll = |order: &str| {
+            format!(
+                "DELETE FROM job WHERE id = (SELECT id FROM job {order} LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING id"
+            )
+        };
+        let idle = poll("WHERE state = 1 ORDER BY id");
+        queue.run(&idle).await;
+        let (result, steps) = queue.run(&idle).await;
+        assert!(result == "DELETE 0" && steps <= STEPS_MAX, "{result}, {steps} steps");
+        let (_, steps) = queue.run(&poll("WHERE state = 1 ORDER BY id DESC")).await;
+        assert!(steps >= 90, "the control: a descending poll does not seek from its rows, but took {steps} steps");
+        for (job, order) in (13..30).zip(["ORDER BY id", "ORDER BY rank"].into_iter().cycle()) {
+            queue.poll(&poll(order), 20 * job).await;
+        }
+    });
+}
+
+#[test]
+fn a_poll_that_sorts_a_long_queue_takes_one_step_for_each_dead_run() {
     with_meter(Shape::Single { cores: 1 }, |meter| async move {
         meter.setup(&[TABLE[0], &insert("1, 3500")]).await;
         let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });

@@ -47,6 +47,8 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+/// The longest page that a claim reads. A call that reads a whole range has a higher limit.
+const PAGE_ENTRIES_MAX: usize = 120;
 /// The most entries that are read without a look at the clock: at once, and in a future.
 const ENTRIES_AT_ONCE_MAX: usize = 256;
 const ENTRIES_BETWEEN_YIELDS: usize = 64;
@@ -217,6 +219,7 @@ fn read_at_once(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec
         }
         let mut cursor = transactions.try_cursor(&call.view, range, direction);
         let cursor = cursor.as_mut().ok_or(Halt::Waits)?;
+        cursor.set_page(is_page(call));
         while !reply.is_full() {
             match cursor.try_next()? {
                 Step::Entry if reply.seen < ENTRIES_AT_ONCE_MAX => {
@@ -246,7 +249,7 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
     }
     let (mut position, mut reply) =
         (Position::new(ranges, true, call.reverse), Reply::new(layout, call, must_be_latest));
-    position.unread = unread(call);
+    (position.unread, position.is_page) = (unread(call), is_page(call));
     while !reply.is_full() && position.advance(parts, call.view).await? {
         // The read of a row may wait for a commit.
         position.release_permit();
@@ -263,6 +266,12 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
         }
     }
     if must_be_latest && position.has_passed_newer() { Err(Halt::Changed) } else { Ok(reply.finish(fragments)) }
+}
+
+/// Whether the call may read a batch of jobs.
+#[inline]
+fn is_page(call: &Probe) -> bool {
+    (2..=PAGE_ENTRIES_MAX).contains(&(call.limit as usize))
 }
 
 /// The columns whose long values the caller does not need.

@@ -77,7 +77,7 @@ impl DeadRanges {
 pub struct Cleanup {
     /// Where scans need not look until the dead entries are removed.
     pub gaps: super::cursor::Gaps,
-    pub lookaheads: super::cursor::Lookaheads,
+    pub watches: super::cursor::Watches,
     /// Since the last cleanup.
     ranges: RefCell<DeadRanges>,
     skipped: Cell<u64>,
@@ -85,6 +85,8 @@ pub struct Cleanup {
     skipped_max: Cell<u64>,
     /// Dead entries that cursors have skipped since the tree was opened.
     pub skipped_total: Cell<u64>,
+    /// The same for lookaheads, whose steps are no statement's cost.
+    pub lookahead_total: Cell<u64>,
     /// Bytes written to resident storages since the last cleanup of them.
     resident_written: Cell<usize>,
     is_resident_due: Cell<bool>,
@@ -110,7 +112,8 @@ impl Cleanup {
     }
 
     /// A tombstone was written. Even one may hide a long row.
-    pub fn note_delete(&self) {
+    pub fn note_delete(&self, key: &[u8]) {
+        self.watches.note_delete(key);
         if !self.has_new_deletes.replace(true) && self.is_parked.replace(false) {
             self.wanted.set();
         }
@@ -146,7 +149,7 @@ type Ranges = Vec<(Vec<u8>, Vec<u8>)>;
 /// Runs until it is cancelled. It writes no files, so that may happen at any point.
 pub async fn run(engine: Rc<Engine>) {
     // A cleanup may wait hours for the horizon, and lookaheads must go on.
-    futures_lite::future::or(engine.cleanup.lookaheads.run(&engine), clean_when_due(&engine)).await;
+    futures_lite::future::or(super::cursor::look_ahead_when_due(&engine), clean_when_due(&engine)).await;
 }
 
 async fn clean_when_due(engine: &Engine) {

@@ -7,8 +7,8 @@
 //! seen decides, and the walk is one key ahead of what it shows.
 //!
 //! It jumps over the old versions in a memtable. In an SSTable, it seeks past the rest after a few. It also seeks past the
-//! dead keys that earlier cursors have found (`gaps`, `survey`), and opens behind those at the start of its range (`margin`). If it
-//! skipped more dead entries than it found live ones, it reports the range to `cleanup` when it is dropped.
+//! dead keys that earlier cursors have found (`gaps`, `survey`), if it can without meeting any of them (`margin`). When it is dropped,
+//! it reports a poll to `watches`, and to `cleanup` a range in which it skipped more dead entries than it found live ones.
 //!
 //! Invariant: every key is shown once at most; an error is final.
 
@@ -17,34 +17,39 @@ mod lookahead;
 mod margin;
 mod sources;
 mod survey;
+mod watches;
 
 pub use gaps::Gaps;
-pub use lookahead::Lookaheads;
+pub use lookahead::look_ahead_when_due;
 pub use sources::Range;
 pub(super) use sources::merge_of;
 pub use survey::Runs;
+pub use watches::Watches;
 
 use super::cleanup::{Cleanup, KEY_MAX};
 use super::deleted::Deleted;
+use super::engine::Engine;
 use super::merge::{Merge, Source};
 use super::retention::{Resolution, Retention, View};
 use super::run::{Reading, Walk};
 use super::segment::Segment;
-use super::spare::Spare;
 use super::value::ValueRef;
 use super::version::Snapshot;
-use crate::base::time::Timestamp;
+use crate::base::{key::PREFIX_BYTES, time::Timestamp};
 use crate::error::{Error, Result};
 use gaps::Moment;
 use sources::is_beyond;
 use std::ops::Bound;
 use std::rc::Rc;
-use survey::{Progress, Survey};
+use survey::{Progress, Recorded, Survey};
+use watches::Scan;
 
 /// After this many old versions of a key a seek is cheaper than more steps. It also counts as this many skipped entries.
 const STEPS_PER_SEEK: u64 = 8;
 /// A cursor that skipped fewer dead entries does not report them.
 const SKIPPED_REPORT_MIN: u64 = 16;
+/// A bound at the edge of an index has no value of a column, but may have the byte that tells NULL from the others.
+const EDGE_BYTES_MAX: usize = PREFIX_BYTES + 1;
 
 /// Which way a cursor walks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +88,7 @@ pub struct Cursor {
     direction: Direction,
     ended: bool,
     has_passed_newer: bool,
+    is_page: bool,
     /// Forward: what is left of `last_key` is older than what was decided on.
     decided: bool,
     /// The current key has a version that is undecided or too new for the view, so it belongs in no gap.
@@ -113,13 +119,14 @@ struct Candidate {
 
 impl Cursor {
     pub(super) fn new(
-        snapshot: Rc<Snapshot>,
-        (retention, cleanup, spare): (Rc<Retention>, Rc<Cleanup>, Rc<Spare>),
+        engine: &Engine,
         view: View,
         mut range: Range,
         direction: Direction,
-        reading: Reading,
+        read_ahead_bytes: usize,
     ) -> Cursor {
+        let (snapshot, cleanup, spare) = (engine.current(), engine.cleanup.clone(), engine.store.memory.spare.clone());
+        let reading = Reading { read_ahead_bytes, keep: true, eager: false };
         let forward = direction == Direction::Forward;
         let deleted = match snapshot.deleted.is_empty() {
             true => Deleted::default(),
@@ -137,7 +144,7 @@ impl Cursor {
             merge,
             survey,
             view,
-            retention,
+            retention: engine.options.retention.clone(),
             deleted,
             limit,
             origin: asked.unwrap_or(near),
@@ -148,6 +155,7 @@ impl Cursor {
             direction,
             ended: false,
             has_passed_newer,
+            is_page: false,
             decided: false,
             is_shared: false,
             drained: false,
@@ -172,6 +180,12 @@ impl Cursor {
         self.has_passed_newer
     }
 
+    /// Tells whether its reader wants only the first rows of the range, as the poll of a queue does.
+    #[inline]
+    pub fn set_page(&mut self, is_page: bool) {
+        self.is_page = is_page;
+    }
+
     /// Goes to the next entry. The fast path: no await, no allocation.
     #[inline]
     pub fn try_next(&mut self) -> Result<Step> {
@@ -186,8 +200,8 @@ impl Cursor {
 
     #[inline]
     fn try_forward(&mut self) -> Result<Step> {
-        if std::mem::take(&mut self.drained) {
-            self.note_drained();
+        if (self.drained || self.survey.expects_gap()) && !self.leave_row()? {
+            return Ok(Step::End);
         }
         let provisional = self.retention.provisional.borrow();
         let mut old_versions = 0;
@@ -198,7 +212,8 @@ impl Cursor {
                 }
                 self.merge.step_forward(self.decided.then_some(&mut self.progress.skipped))?
             } else {
-                (old_versions, self.progress.skipped) = (0, self.progress.skipped + STEPS_PER_SEEK);
+                old_versions = 0;
+                self.survey.pass_versions(self.merge.key(), self.timestamp, &mut self.progress);
                 self.merge.skip_key()?
             };
             match walk {
@@ -220,8 +235,7 @@ impl Cursor {
                 (old_versions, self.progress.skipped) = (old_versions + 1, self.progress.skipped + 1);
                 continue;
             }
-            old_versions = 0;
-            self.decided = false;
+            (old_versions, self.decided) = (0, false);
             if !source.is_surely_within() && is_beyond(&self.limit, key, true) {
                 self.ended = true;
                 return Ok(Step::End);
@@ -264,6 +278,29 @@ impl Cursor {
     #[inline]
     fn is_lookahead(&self) -> bool {
         self.pause_at < u64::MAX
+    }
+
+    /// Seeks past the old versions of the current key and the gap behind it, if there is one. False if that ends the range.
+    fn leave_row(&mut self) -> Result<bool> {
+        let has_drained = std::mem::take(&mut self.drained);
+        if has_drained {
+            self.note_drained();
+        }
+        if !self.decided || !self.survey.expects_gap() {
+            return Ok(true);
+        }
+        let key = match self.merge.first_and_next_key() {
+            // A drained block does not know its last key.
+            Some((source, _)) if !has_drained || matches!(source, Source::Memory(_)) => source.key(),
+            Some(_) | None => return Ok(true),
+        };
+        if self.survey.leaves_row(&self.cleanup.gaps, key, &self.limit, &mut self.progress) {
+            (self.decided, self.ended) = (false, is_beyond(&self.limit, self.survey.target(), true));
+            if !self.ended {
+                self.merge.skip_to(self.survey.target())?;
+            }
+        }
+        Ok(!self.ended)
     }
 
     /// Where other sources may have the last key that `drain` passed, it must be known. (Of a block it is one before, which does
@@ -310,7 +347,8 @@ impl Cursor {
             if self.candidate.is_none() {
                 if self.survey.enters_gap(&self.cleanup.gaps, key, &mut self.progress) {
                     self.progress.skipped += 1;
-                    self.merge.skip_to(self.survey.target())?;
+                    self.merge
+                        .skip_back_to(self.survey.target(), (&self.view, &self.retention.provisional.borrow()))?;
                     continue;
                 }
                 (old_versions, self.is_changing) = (0, false);
@@ -358,6 +396,9 @@ impl Cursor {
     /// one, or from deleted ranges: `try_next` goes on from there. Until then, key, value and timestamp mean nothing.
     pub fn drain<'a>(&'a mut self, wanted: usize, values: &mut Vec<&'a [u8]>) -> Result<()> {
         if self.ended || self.direction == Direction::Backward || !self.decided || !self.deleted.is_empty() {
+            return Ok(());
+        }
+        if self.survey.expects_gap() && self.survey.may_leave_row(&self.cleanup.gaps, self.key()) {
             return Ok(());
         }
         let provisional = self.retention.provisional.borrow();
@@ -428,7 +469,7 @@ impl Cursor {
     #[inline]
     pub fn key(&self) -> &[u8] {
         match self.direction {
-            Direction::Forward => self.merge.current().map_or(&[], Source::key),
+            Direction::Forward => self.merge.key(),
             Direction::Backward => &self.shown_key,
         }
     }
@@ -461,37 +502,57 @@ impl Cursor {
         self.timestamp
     }
 
-    fn report_skipped(&mut self) {
-        let (gaps, mut dead) = (&self.cleanup.gaps, self.progress.skipped);
-        if self.is_lookahead() {
-            // Its steps are no statement's cost, so they neither count nor justify a cleanup.
-            self.survey.publish(gaps, &self.snapshot, &self.origin, self.progress, self.ended);
-            return;
-        }
-        self.cleanup.skipped_total.update(|total| total + dead);
-        if self.survey.has_findings() {
-            let entries = self.survey.publish(gaps, &self.snapshot, &self.origin, self.progress, self.ended);
-            self.cleanup.lookaheads.note_scan(gaps, (&self.origin, self.direction), self.progress, entries);
-            // Gaps free no space, and without writes only a cleanup does.
-            if self.progress.saved > 0 && gaps.count_scan() {
-                dead += self.progress.saved.min(u32::MAX.into());
-            }
-        }
-        if dead < SKIPPED_REPORT_MIN.max(self.progress.found) {
-            return;
-        }
+    /// See `Progress::jumps`.
+    #[cfg(test)]
+    pub fn jumps(&self) -> u64 {
+        self.progress.jumps
+    }
+
+    /// The key at which it began, and the one to which it has come.
+    fn keys_walked(&self) -> (&[u8], &[u8]) {
         let forward = self.direction == Direction::Forward;
         let (first, last): (&[u8], &[u8]) = if forward { (&[], KEY_MAX) } else { (KEY_MAX, &[]) };
-        let origin = key_of(&self.origin).unwrap_or(first);
         let reached = self.merge.current().filter(|_| !self.ended).map(Source::key);
-        let reached = reached.or(key_of(&self.limit)).unwrap_or(last);
-        self.cleanup.note_skipped(origin.min(reached), origin.max(reached), dead);
+        (key_of(&self.origin).unwrap_or(first), reached.or(key_of(&self.limit)).unwrap_or(last))
+    }
+
+    fn scan(&self) -> Scan<'_> {
+        let (origin, reached) = self.keys_walked();
+        Scan { origin, reached, direction: self.direction, rows: self.progress.found }
+    }
+
+    fn report(&mut self) {
+        let (gaps, progress, has_findings) = (&self.cleanup.gaps, self.progress, self.survey.has_findings());
+        let recorded = match has_findings {
+            true => self.survey.publish(gaps, &self.snapshot, &self.origin, progress, self.ended),
+            false => Recorded::default(),
+        };
+        if self.is_lookahead() {
+            self.cleanup.lookahead_total.update(|total| total + progress.skipped);
+            return self.cleanup.watches.note_lookahead(&self.scan());
+        }
+        self.cleanup.skipped_total.update(|total| total + progress.skipped);
+        // A queue has no dead entries until its first jobs are done.
+        let is_poll =
+            |origin: &[u8]| has_findings || progress.found > 0 && (self.is_page || origin.len() <= EDGE_BYTES_MAX);
+        if key_of(&self.origin).is_some_and(is_poll) && progress.is_short() {
+            self.cleanup.watches.note_poll(&self.scan(), &recorded);
+        }
+        let mut dead = progress.skipped + progress.jumps;
+        // Gaps free no space, and without writes only a cleanup does.
+        if progress.saved > 0 && gaps.count_scan() {
+            dead += progress.saved.min(u32::MAX.into());
+        }
+        if dead >= SKIPPED_REPORT_MIN.max(progress.found) {
+            let (origin, reached) = self.keys_walked();
+            self.cleanup.note_skipped(origin.min(reached), origin.max(reached), dead);
+        }
     }
 }
 
 impl Drop for Cursor {
     fn drop(&mut self) {
-        self.report_skipped();
+        self.report();
         self.survey.spare.give_back(std::mem::take(&mut self.merge));
     }
 }

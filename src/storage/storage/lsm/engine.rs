@@ -166,6 +166,8 @@ impl Engine {
             self.store.tables_changed(snapshot.version.newest());
             self.long.forget(&self.gone.borrow());
             self.long.note_tables(&snapshot.version);
+            let (horizon, later) = (self.options.retention.horizon.get(), self.options.retention.later.now());
+            self.cleanup.gaps.note_new_sstables(&self.gone.borrow(), |key| horizon.max(later.of_key(key)));
         }
         self.cleanup.gaps.note_new_state(!Rc::ptr_eq(&snapshot.active, &self.snapshot.borrow().active));
         let snapshot = Rc::new(snapshot);
@@ -213,7 +215,7 @@ impl Engine {
             let counted = writes.into_iter().inspect(|&(key, value)| {
                 self.cleanup.gaps.note_write(key);
                 if value.is_none() {
-                    self.cleanup.note_delete();
+                    self.cleanup.note_delete(key);
                 }
                 self.long.note_key(key);
                 self.recent.note_write(key, at, &provisional);

@@ -121,6 +121,16 @@ impl Source {
         }
     }
 
+    /// See [`Merge::skip_back_to`]. [`Source::arrive`] must follow.
+    fn skip_back_to(&mut self, bound: &[u8], seen_by: (&View, &Provisional)) -> Result<()> {
+        let (Source::Memory(source), Some((0, key))) = (&mut *self, bound.split_last()) else {
+            return self.skip_to(bound);
+        };
+        source.cursor.seek_back_to(key, seen_by);
+        (source.started, source.same_key) = (false, false);
+        Ok(())
+    }
+
     /// Goes to the first entry, or to the one it waited for.
     fn arrive(&mut self) -> Result<Walk> {
         match self {
@@ -279,10 +289,19 @@ impl Merge {
     /// Makes the next step go to the first key at or after `bound`, or, backward, to the last before it. The merge must stand on
     /// a key that this passes.
     pub fn skip_to(&mut self, bound: &[u8]) -> Result<()> {
+        self.skip_by(bound, |source| source.skip_to(bound))
+    }
+
+    /// Backward: like `skip_to`, but may also pass versions of the key before `bound` that a newer one hides from the view.
+    pub fn skip_back_to(&mut self, bound: &[u8], seen_by: (&View, &Provisional)) -> Result<()> {
+        self.skip_by(bound, |source| source.skip_back_to(bound, seen_by))
+    }
+
+    fn skip_by(&mut self, bound: &[u8], skip: impl Fn(&mut Source) -> Result<()>) -> Result<()> {
         while let Some(&top) = self.order.first()
             && (self.sources[top as usize].key() < bound) == self.forward
         {
-            self.sources[top as usize].skip_to(bound)?;
+            skip(&mut self.sources[top as usize])?;
             self.waiting.push(self.order.remove(0));
         }
         self.last = None;
@@ -466,6 +485,12 @@ impl Merge {
     #[inline]
     pub fn current(&self) -> Option<&Source> {
         Some(&self.sources[*self.order.first()? as usize])
+    }
+
+    /// The key of the current version, or an empty one.
+    #[inline]
+    pub fn key(&self) -> &[u8] {
+        self.current().map_or(&[], Source::key)
     }
 
     /// Whether the version before came from another source.

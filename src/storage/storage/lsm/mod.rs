@@ -103,7 +103,6 @@ use crate::storage::log::LogPosition;
 use engine::{BeforeFlush, Engine, OnFlush, OnFlushed};
 use lookup::{Held, Lookup};
 use manifest::{file::check_extent, reached};
-use run::Reading;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -361,9 +360,7 @@ impl Lsm {
     /// Walks a range of user keys. Split rows need a [`Joiner`].
     pub fn cursor(&self, view: View, range: Range, direction: Direction) -> Cursor {
         let engine = self.engine();
-        let reading = Reading { read_ahead_bytes: engine.options.read_ahead_bytes, keep: true, eager: false };
-        let shared = (engine.options.retention.clone(), engine.cleanup.clone(), engine.store.memory.spare.clone());
-        Cursor::new(engine.current(), shared, view, range, direction, reading)
+        Cursor::new(engine, view, range, direction, engine.options.read_ahead_bytes)
     }
 
     /// Walks over the newest versions from a key on, deleted ones too. Keys that were not written after `since` may be missing.

@@ -55,6 +55,8 @@ pub struct Statistics {
     pub resident_bytes_max: u64,
     /// Old versions and tombstones that finished cursors have stepped over, without those of lookaheads.
     pub skipped_entries: u64,
+    /// Those of lookaheads.
+    pub lookahead_entries: u64,
 }
 
 impl Statistics {
@@ -67,6 +69,7 @@ impl Statistics {
         self.memtable_bytes += other.memtable_bytes;
         self.sealed_memtables += other.sealed_memtables;
         self.skipped_entries += other.skipped_entries;
+        self.lookahead_entries += other.lookahead_entries;
         self.metadata_bytes += other.metadata_bytes;
         self.entries += other.entries;
         self.tombstones += other.tombstones;
@@ -131,6 +134,7 @@ impl Engine {
             resident_bytes: memory.resident_bytes() as u64,
             resident_bytes_max: memory.resident_bytes_max() as u64,
             skipped_entries: self.cleanup.skipped_total.get(),
+            lookahead_entries: self.cleanup.lookahead_total.get(),
         }
     }
 }

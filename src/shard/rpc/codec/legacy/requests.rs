@@ -135,5 +135,6 @@ record!(Lsm {
     disk_bytes_written,
     resident_bytes,
     resident_bytes_max,
-    skipped_entries,
+    skipped_entries;
+    lookahead_entries
 });

@@ -183,5 +183,5 @@ message!(LsmStatistics {
     7 cache_misses, 8 ahead_bytes, 9 metadata_bytes, 10 levels, 11 level_zero_depth, 12 entries, 13 tombstones,
     14 flushes, 15 compactions, 16 moves, 17 compaction_bytes_read, 18 compaction_bytes_written,
     19 throttled_micros, 20 disk_bytes_read, 21 disk_bytes_written, 22 resident_bytes, 23 resident_bytes_max,
-    24 skipped_entries,
+    24 skipped_entries, 25 lookahead_entries,
 });

@@ -7,6 +7,7 @@
 
 use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::{common_bytes, head_of};
+use crate::storage::lsm::retention::Gone;
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -27,8 +28,8 @@ const STEPS_PER_WRITE: u64 = 32;
 const NARROW_ENTRIES: u64 = 4;
 /// A tree counts as idle after so many scans over gaps without a write.
 const IDLE_SCANS: u32 = 4;
-/// An index with fewer gaps takes even those that save a single step.
-const FEW_GAPS: usize = 128;
+/// The end of an index's name is its partition.
+pub const PARTITION_BITS: u32 = u16::BITS;
 
 /// A reader's snapshot and the number of the tree's state that it holds, or the least of each that a gap is valid for.
 #[derive(Clone, Copy)]
@@ -48,11 +49,22 @@ pub struct Gap {
     entries: u64,
     /// Evictions since its last use.
     age: u32,
+    /// A short scan has stepped over the entries that it saves, and no cut or compaction can have removed them since.
+    is_met: bool,
+}
+
+/// Adjacent gaps that serve a reader, in the direction of its scan.
+pub struct Chain<'a> {
+    pub near: &'a [u8],
+    pub far: &'a [u8],
+    pub entries: u64,
+    /// One of its gaps is known to save steps, so a seek past it is no waste.
+    pub is_met: bool,
 }
 
 impl Gap {
     pub fn new(start: &[u8], end: &[u8], since: Moment, entries: u64) -> Gap {
-        Gap { start: start.to_vec(), end: end.to_vec(), since, entries, age: 0 }
+        Gap { start: start.to_vec(), end: end.to_vec(), since, entries, age: 0, is_met: false }
     }
 
     fn is_margin(&self) -> bool {
@@ -69,7 +81,8 @@ impl Gap {
 
     /// The order of eviction.
     fn rank(&self) -> (u64, &[u8]) {
-        (self.entries.checked_shr(self.age).unwrap_or(0), &self.start)
+        // A margin in use saves a step too.
+        (self.entries.max(1).checked_shr(self.age).unwrap_or(0), &self.start)
     }
 
     /// Its bounds in the order in which a scan meets them.
@@ -99,6 +112,11 @@ pub fn set_bound(bound: &mut Vec<u8>, key: &[u8], is_after: bool) {
 pub fn index_at(bound: &[u8], forward: bool) -> u64 {
     let is_first_of_index = bound.len() <= 8 && bound.last().is_some_and(|last| *last != 0);
     head_of(bound, 0) - u64::from(!forward && is_first_of_index)
+}
+
+/// What the names of an index's partitions have in common.
+pub fn without_partition(index: u64) -> u64 {
+    index >> PARTITION_BITS
 }
 
 /// The gaps of one index.
@@ -145,6 +163,7 @@ impl IndexGaps {
         let [wants_before, wants_after] = [at, at + 1].map(|next| !self.gaps[at].is_margin() || self.is_adjacent(next));
         let gap = &mut self.gaps[at];
         let (before, after) = gap.entries_around(key);
+        gap.is_met = false;
         let has_before = wants_before && gap.start != key;
         let has_after = wants_after && gap.end.split_last() != Some((&0, key));
         if has_before && has_after && self.splits < SPLITS_MAX {
@@ -161,19 +180,21 @@ impl IndexGaps {
         }
     }
 
-    /// The near and the far bound, and the entries, of the adjacent gaps from `first` on that serve a reader.
-    fn follow(&mut self, first: usize, reader: Moment, forward: bool) -> Option<(&[u8], &[u8], u64)> {
+    /// The chain from `first` on.
+    fn follow(&mut self, first: usize, reader: Moment, forward: bool) -> Option<Chain<'_>> {
         if !self.gaps[first].serves(reader) {
             return None;
         }
         self.writes = 0;
-        let (mut last, mut entries) = (first, 0_u64);
+        let (mut last, mut entries, mut is_met) = (first, 0_u64, false);
         loop {
             self.gaps[last].age = 0;
             entries = entries.saturating_add(self.gaps[last].entries);
+            is_met |= self.gaps[last].is_met;
             let next = if forward { last + 1 } else { last.wrapping_sub(1) };
             if !self.is_adjacent(last.max(next)) || !self.gaps[next].serves(reader) {
-                return Some((self.gaps[first].bounds(forward).0, self.gaps[last].bounds(forward).1, entries));
+                let (near, far) = (self.gaps[first].bounds(forward).0, self.gaps[last].bounds(forward).1);
+                return Some(Chain { near, far, entries, is_met });
             }
             last = next;
         }
@@ -205,6 +226,7 @@ impl IndexGaps {
             let gap = &mut self.gaps[first];
             gap.since.snapshot = gap.since.snapshot.max(second.since.snapshot);
             gap.since.state = gap.since.state.max(second.since.state);
+            gap.is_met |= second.is_met;
             (gap.end, gap.entries, gap.age) = (second.end, gap.entries.saturating_add(second.entries), 0);
         }
     }
@@ -255,14 +277,9 @@ impl Gaps {
         self.filter.get() == 0
     }
 
-    /// Whether another gap adds little to the cost of searching and changing those of an index.
-    pub fn has_few(&self, index: u64) -> bool {
-        self.indexes.borrow().get(&index).is_none_or(|index| index.gaps.len() < FEW_GAPS)
-    }
-
-    /// The gaps of all indexes.
-    pub fn count(&self) -> usize {
-        self.indexes.borrow().values().map(|index| index.gaps.len()).sum()
+    /// The gaps of one index.
+    pub fn count_in(&self, index: u64) -> usize {
+        self.indexes.borrow().get(&index).map_or(0, |index| index.gaps.len())
     }
 
     /// False if the key's index has no gaps.
@@ -282,6 +299,14 @@ impl Gaps {
         if has_new_memtable {
             self.traced_state.set(self.state.get());
         }
+    }
+
+    /// A flush or a compaction may have removed the entries up to the horizon, and those of dropped tables.
+    pub fn note_new_sstables(&self, gone: &Gone, horizon_of: impl Fn(&[u8]) -> Timestamp) {
+        self.retain(|gap| {
+            gap.is_met = gap.is_met && gap.since.snapshot > horizon_of(&gap.start);
+            !gone.has(&gap.start)
+        });
     }
 
     /// Whether the active memtable of that state has all versions that were added since.
@@ -314,7 +339,7 @@ impl Gaps {
         self.retain(|gap| {
             let is_covered = ranges.iter().any(|(first, last)| *first <= gap.start && gap.end <= *last);
             if is_covered && gap.since.snapshot <= horizon_of(&gap.start) {
-                gap.entries = 0;
+                (gap.entries, gap.is_met) = (0, false);
             }
             true
         });
@@ -348,10 +373,9 @@ impl Gaps {
 
     /// Forgets the gaps that cost the writes more than they would save the next scan.
     fn forget_unscanned(&self) {
-        // The last two bytes of a name are the partition.
         let mut sums = BTreeMap::<u64, (u64, u64)>::new();
         for (name, index) in self.indexes.borrow().iter().filter(|(_, index)| index.writes > 0) {
-            let (writes, entries) = sums.entry(name >> 16).or_default();
+            let (writes, entries) = sums.entry(without_partition(*name)).or_default();
             *writes += index.writes;
             *entries = index.gaps.iter().map(|gap| gap.entries).fold(*entries, u64::saturating_add);
         }
@@ -359,7 +383,9 @@ impl Gaps {
             writes >= WRITES_MAX || writes >= WRITES_MIN && entries <= writes * STEPS_PER_WRITE
         });
         if !sums.is_empty() {
-            self.indexes.borrow_mut().retain(|name, index| index.writes == 0 || !sums.contains_key(&(name >> 16)));
+            self.indexes
+                .borrow_mut()
+                .retain(|name, index| index.writes == 0 || !sums.contains_key(&without_partition(*name)));
             self.retain(|_| true);
         }
     }
@@ -372,16 +398,43 @@ impl Gaps {
         self.grow(most);
     }
 
-    /// If the key lies in a gap for this reader, calls `pass` with the gap's near bound, and with the far bound and the entries of
-    /// the adjacent gaps from there on.
-    pub fn follow(&self, key: &[u8], reader: Moment, forward: bool, pass: impl FnOnce(&[u8], &[u8], u64)) -> bool {
+    /// A short scan has met entries in the gap that has this key. Tells whether the gap begins there and lacks a margin.
+    pub fn note_met(&self, key: &[u8]) -> bool {
+        let mut indexes = self.indexes.borrow_mut();
+        let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return false };
+        let Some(at) = index.find(key) else { return false };
+        index.gaps[at].is_met = true;
+        index.gaps[at].start == key && !index.is_adjacent(at)
+    }
+
+    /// If the key lies in a gap for this reader, calls `pass` with the chain from that gap on.
+    pub fn follow(&self, key: &[u8], reader: Moment, forward: bool, pass: impl FnOnce(Chain<'_>)) -> bool {
         let mut indexes = self.indexes.borrow_mut();
         let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return false };
         let found = index.find(key).and_then(|first| index.follow(first, reader, forward));
-        let Some((near, far, entries)) = found else { return false };
-        pass(near, far, entries);
+        let Some(chain) = found else { return false };
+        pass(chain);
         index.splits = 0;
         true
+    }
+
+    /// Calls `look` with the start of the first gap behind a key in its index. If that gap begins directly behind the key, it also
+    /// gets the chain from there on.
+    pub fn next_after<T>(
+        &self,
+        key: &[u8],
+        reader: Moment,
+        look: impl FnOnce(&[u8], Option<Chain<'_>>) -> T,
+    ) -> Option<T> {
+        let mut indexes = self.indexes.borrow_mut();
+        let index = indexes.get_mut(&head_of(key, 0))?;
+        let at = index.gaps.partition_point(|gap| gap.start.as_slice() <= key);
+        if index.gaps.get(at)?.start.split_last() == Some((&0, key))
+            && let Some(chain) = index.follow(at, reader, true)
+        {
+            return Some(look(chain.near, Some(chain)));
+        }
+        Some(look(&index.gaps[at].start, None))
     }
 
     /// If a scan from this bound begins in a gap for this reader: the far bound and the entries of the adjacent gaps from there on.
@@ -389,8 +442,8 @@ impl Gaps {
         let name = Some(index_at(bound, forward)).filter(|name| self.filter.get() & bit_of(*name) != 0)?;
         let mut indexes = self.indexes.borrow_mut();
         let index = indexes.get_mut(&name)?;
-        let (_, far, entries) = index.follow(index.find_from(bound, forward)?, reader, forward)?;
-        Some((far.to_vec(), entries))
+        let chain = index.follow(index.find_from(bound, forward)?, reader, forward)?;
+        Some((chain.far.to_vec(), chain.entries))
     }
 
     /// Counts a scan that used gaps, and tells whether several have run since the last write to an index with gaps.
@@ -420,7 +473,8 @@ impl Gaps {
         };
         self.retain(|gap| {
             let stays = gap.rank() > least.rank();
-            gap.age = gap.age.saturating_add(1);
+            // Its margin may go, and the scan that meets it again finds that anew.
+            (gap.age, gap.is_met) = (gap.age.saturating_add(1), false);
             stays
         });
     }
@@ -449,7 +503,7 @@ mod tests {
         for number in 1..10_000 {
             gaps.add(Gap::new(&key(10 * number), &key(10 * number + 5), now, 10));
             gaps.note_write(&key(10 * number + 2));
-            assert!(gaps.follow(&key(1), now, true, |_, _, _| ()));
+            assert!(gaps.follow(&key(1), now, true, |_| ()));
         }
         gaps.retain(|_| true);
         assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.bytes.get()));
@@ -466,7 +520,7 @@ mod tests {
             (0..128).for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries)));
             for write in 0..2 * WRITES_MIN {
                 gaps.note_write(&key(write, 7));
-                assert!(!is_polled || gaps.follow(&key(write, 1), now, true, |_, _, _| ()));
+                assert!(!is_polled || gaps.follow(&key(write, 1), now, true, |_| ()));
             }
             assert_eq!(gaps.may_have(&key(0, 1)), stay, "{entries} entries");
         }

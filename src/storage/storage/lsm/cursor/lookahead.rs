@@ -1,87 +1,47 @@
-//! Finds the gaps ahead of a poll in the background.
-//!
-//! Each poll of a queue reads a little further than the one before. If many rows between its jobs were deleted, each would step over
-//! a run that no scan has met. So a short scan that records many dead entries has the next rows of its index scanned too.
+//! Finds the gaps that the next poll of a queue would meet, in the background. `watches` says where and when.
 
-use super::{Cursor, Direction, Gaps, Range, Step, gaps::index_at, key_of, survey::Progress};
-use crate::base::{boxed::boxed, key::prefix_end, time::Timestamp};
-use crate::env::signal::Signal;
+use super::watches::{Lookahead, ROWS_MAX};
+use super::{Cursor, Direction, Step, gaps::index_at, key_of};
+use crate::base::{boxed::boxed, time::Timestamp};
 use crate::error::Result;
-use crate::storage::lsm::{cleanup::REST_FACTOR, engine::Engine, retention::View, run::Reading};
-use std::{cell::RefCell, collections::VecDeque, ops::Bound};
+use crate::storage::lsm::{cleanup::REST_FACTOR, engine::Engine, retention::View};
+use std::time::Duration;
 
-/// A scan that records fewer dead entries starts no lookahead.
-const NEW_ENTRIES_MIN: u64 = 64;
-/// Nor does one in a tree with so many gaps: scans at random places would only evict each other's.
-const GAPS_MAX: usize = 1024;
-const REQUESTS_MAX: usize = 8;
-/// A lookahead ends after so many rows, steps or block reads.
-const ROWS_MAX: u64 = 128;
+/// In an index with so many gaps only deletes start a lookahead: scans at random places gain nothing from one.
+const GAPS_MAX: usize = 768;
+/// A lookahead ends after so many steps or block reads.
 const STEPS_MAX: u64 = 1 << 18;
 const LOADS_MAX: u32 = 1024;
 /// It offers the core to other tasks after so many steps.
 const SLICE_STEPS: u64 = 256;
-/// The bytes of a key that name an index, without the partition.
-const INDEX_BYTES: usize = 6;
+/// The task may owe so much rest. Otherwise the next poll would come while it rests between the short lookaheads of one commit.
+const REST_OWED_MAX: Duration = Duration::from_millis(10);
 
-/// The lookaheads that scans of one tree have asked for.
-#[derive(Default)]
-pub struct Lookaheads {
-    requests: RefCell<VecDeque<(Range, Direction)>>,
-    wanted: Signal,
-}
-
-impl Lookaheads {
-    /// A scan from `origin` has turned so many dead entries into gaps.
-    pub(super) fn note_scan(
-        &self,
-        gaps: &Gaps,
-        (origin, direction): (&Bound<Vec<u8>>, Direction),
-        progress: Progress,
-        entries: u64,
-    ) {
-        if entries >= NEW_ENTRIES_MIN && progress.found < ROWS_MAX && gaps.count() < GAPS_MAX {
-            self.request(origin, direction);
+/// Runs until it is cancelled, for at most a tenth of the time.
+pub async fn look_ahead_when_due(engine: &Engine) {
+    let mut rested_at = Duration::ZERO;
+    loop {
+        let (lookahead, began) = (engine.cleanup.watches.next_due().await, engine.env.now());
+        if let Err(error) = boxed(look_ahead(engine, lookahead)).await {
+            tracing::debug!(%error, "the next scans must find their gaps");
         }
-    }
-
-    /// Asks for a scan from `origin` to the end of its index, unless too many wait.
-    pub fn request(&self, origin: &Bound<Vec<u8>>, direction: Direction) {
-        let mut requests = self.requests.borrow_mut();
-        let Some(key) = key_of(origin).filter(|_| requests.len() < REQUESTS_MAX) else { return };
-        let index = index_at(key, direction == Direction::Forward);
-        let prefix = &index.to_be_bytes()[..INDEX_BYTES];
-        let range = match direction {
-            Direction::Forward => (origin.clone(), prefix_end(prefix).map_or(Bound::Unbounded, Bound::Excluded)),
-            Direction::Backward => (Bound::Included(prefix.to_vec()), origin.clone()),
-        };
-        requests.push_back((range, direction));
-        self.wanted.set();
-    }
-
-    /// Runs until it is cancelled, for at most a tenth of the time.
-    pub async fn run(&self, engine: &Engine) {
-        loop {
-            let request = self.requests.borrow_mut().pop_front();
-            let Some((range, direction)) = request else {
-                self.wanted.wait().await;
-                continue;
-            };
-            let began = engine.env.now();
-            if let Err(error) = boxed(look_ahead(engine, range, direction)).await {
-                tracing::debug!(%error, "the next scans must find their gaps");
-            }
-            engine.env.sleep(engine.env.now().saturating_sub(began) * REST_FACTOR).await;
+        let now = engine.env.now();
+        rested_at = rested_at.max(began) + now.saturating_sub(began) * (REST_FACTOR + 1);
+        if rested_at > now + REST_OWED_MAX {
+            engine.env.sleep(rested_at - now - REST_OWED_MAX / 2).await;
         }
     }
 }
 
 /// It reads the newest versions, so it needs no snapshot. The cursor records the gaps when it is dropped.
-async fn look_ahead(engine: &Engine, range: Range, direction: Direction) -> Result<()> {
-    let reading = Reading { read_ahead_bytes: 0, keep: true, eager: false };
-    let shared = (engine.options.retention.clone(), engine.cleanup.clone(), engine.store.memory.spare.clone());
-    let mut cursor = Cursor::new(engine.current(), shared, View::at(Timestamp::MAX), range, direction, reading);
-    let mut loads = 0;
+async fn look_ahead(engine: &Engine, Lookahead { range, direction, rows, deleted }: Lookahead) -> Result<()> {
+    let forward = direction == Direction::Forward;
+    let origin = key_of(if forward { &range.0 } else { &range.1 }).unwrap_or_default();
+    if deleted.is_none() && engine.cleanup.gaps.count_in(index_at(origin, forward)) >= GAPS_MAX {
+        return Ok(());
+    }
+    let is_past_deleted = |key: &[u8]| deleted.as_deref().is_none_or(|it| if forward { it < key } else { key < it });
+    let (mut cursor, mut loads) = (Cursor::new(engine, View::at(Timestamp::MAX), range, direction, 0), 0);
     // It ends at an undecided version: those of a large transaction form no gap, and do not count as steps.
     cursor.has_passed_newer = false;
     while !cursor.has_passed_newer
@@ -92,6 +52,7 @@ async fn look_ahead(engine: &Engine, range: Range, direction: Direction) -> Resu
         cursor.pause_at = cursor.progress.skipped + SLICE_STEPS;
         match cursor.try_next()? {
             Step::End => break,
+            Step::Entry if cursor.progress.found >= rows && is_past_deleted(cursor.key()) => break,
             Step::Load if !cursor.must_pause() => {
                 cursor.load().await?;
                 loads += 1;

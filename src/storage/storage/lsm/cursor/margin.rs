@@ -1,11 +1,14 @@
-//! The margin of a gap: the keys without any entry between it and the start of a scan. With it, the next scan starts in a gap, and
-//! needs one seek in place of two.
+//! The margin of a gap: the keys without any entry between it and the start of a scan, or the row before it. With it, the next scan
+//! seeks behind the gap at once, and does not stop at its first dead entry.
 
 use super::{
-    gaps::index_at,
+    gaps::{Gap, Moment, index_at},
     sources::{Range, merge_of},
 };
-use crate::base::key::{prefix_end, successor};
+use crate::base::{
+    key::{prefix_end, successor},
+    time::Timestamp,
+};
 use crate::storage::lsm::{
     run::{Reading, Walk},
     spare::Spare,
@@ -25,9 +28,47 @@ pub fn bound_of(origin: &Bound<Vec<u8>>, forward: bool) -> Option<Cow<'_, [u8]>>
     }
 }
 
+/// A snapshot in which keys without entries are looked for.
+pub struct Margins<'a> {
+    pub snapshot: &'a Snapshot,
+    /// The number of its state.
+    pub state: u64,
+    pub spare: &'a Spare,
+}
+
+impl Margins<'_> {
+    /// The margin between the origin of a scan and its first gap, whose near bound is `first`.
+    pub fn at_origin(&self, origin: &Bound<Vec<u8>>, first: &[u8], forward: bool) -> Option<Gap> {
+        let origin = bound_of(origin, forward)?;
+        let is_ahead = if forward { *origin < *first } else { *first < *origin };
+        if !is_ahead || index_at(&origin, forward) != index_at(first, forward) {
+            return None;
+        }
+        let outer = widened(self.snapshot, &origin, forward, self.spare).unwrap_or_else(|| origin.into_owned());
+        Some(if forward { self.margin(&outer, first) } else { self.margin(first, &outer) })
+    }
+
+    /// The margin before the gap that begins at `start`.
+    pub fn before(&self, start: &[u8]) -> Option<Gap> {
+        let outer = widened(self.snapshot, start, true, self.spare)?;
+        (outer.as_slice() < start).then(|| self.margin(&outer, start))
+    }
+
+    /// A gap of just this key, if that has no entry. It stands for so many versions of the key before it, which are old from a time on.
+    pub fn of_versions(&self, key: &[u8], since: Timestamp, entries: u64) -> Option<Gap> {
+        let alone = (Bound::Included(key.to_vec()), Bound::Included(key.to_vec()));
+        let gap = || Gap::new(key, &successor(key), Moment { snapshot: since, state: self.state }, entries);
+        first_key(self.snapshot, &alone, true, self.spare)?.is_none().then(gap)
+    }
+
+    fn margin(&self, start: &[u8], end: &[u8]) -> Gap {
+        Gap::new(start, end, Moment { snapshot: Timestamp::MIN, state: self.state }, 0)
+    }
+}
+
 /// Moves the start of a scan back to the nearest entry or the edge of its index, because a bound like `due <= now()` differs in each
 /// poll. `None` if that would read from the disk.
-pub fn widened(snapshot: &Snapshot, origin: &[u8], forward: bool, spare: &Spare) -> Option<Vec<u8>> {
+fn widened(snapshot: &Snapshot, origin: &[u8], forward: bool, spare: &Spare) -> Option<Vec<u8>> {
     let prefix = index_at(origin, forward).to_be_bytes();
     let edge = if forward { origin.min(&prefix[..]).to_vec() } else { prefix_end(&prefix)? };
     let (start, end) = if forward { (&edge[..], origin) } else { (origin, &edge[..]) };

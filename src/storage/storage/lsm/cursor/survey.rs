@@ -3,9 +3,11 @@
 //! The runs become gaps when the cursor is dropped. The cursor may have missed what was written while it was open, so those keys are
 //! read from the memtable and cut out again. If the memtable does not have them all, the runs are discarded.
 
-use super::gaps::{Gap, Gaps, Moment, index_at, set_bound};
-use super::margin::{bound_of, widened};
-use crate::base::time::Timestamp;
+use super::STEPS_PER_SEEK;
+use super::gaps::{Chain, Gap, Gaps, Moment, set_bound};
+use super::margin::{Margins, bound_of};
+use super::sources::is_beyond;
+use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::{arena::Mark, head::head_of, memtable::Memtable, spare::Spare, version::Snapshot};
 use std::ops::{Bound, Range};
 use std::rc::Rc;
@@ -20,6 +22,8 @@ const LONG_RUN_ENTRIES: u64 = 32;
 const LOOKUP_ENTRIES: u64 = 8;
 /// Runs with fewer entries in all are left to a later scan, if their index has many gaps and this scan has used none.
 const NEW_ENTRIES_MIN: u64 = 4;
+/// An index with fewer gaps takes even those that save a single step.
+const FEW_GAPS: usize = 128;
 /// The bounds of one scan's runs. A later scan notes the rest.
 const BOUND_BYTES_MAX: usize = 32 << 10;
 /// So many concurrent writes are cut out, and four more for each entry of the runs.
@@ -36,11 +40,36 @@ pub struct Progress {
     pub found: u64,
     /// The estimated entries of the gaps that were passed.
     pub saved: u64,
+    /// Seeks from a row to the end of the gap behind it. They meet no dead entry, but a cleanup would save them.
+    pub jumps: u64,
+}
+
+/// What a scan has added to the gaps.
+#[derive(Default)]
+pub struct Recorded {
+    /// The entries of its runs.
+    pub entries: u64,
+    /// Their index had no gaps.
+    pub are_first: bool,
+}
+
+/// What a forward scan knows of the next gap in its range.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NextGap {
+    Unknown,
+    /// It begins behind the key in `Runs::before_next`.
+    Known,
+    None,
 }
 
 impl Progress {
     pub fn is_short(self) -> bool {
         self.found <= SHORT_SCAN_ROWS || self.found <= SPARSE_SCAN_ROWS && self.dead() >= 2 * self.found
+    }
+
+    /// Whether the gaps are joined to the rows before them. A tree has no room for a margin after each row of a longer scan.
+    fn takes_margins(self) -> bool {
+        (1..=SHORT_SCAN_ROWS).contains(&self.found)
     }
 
     fn dead(self) -> u64 {
@@ -74,6 +103,18 @@ pub struct Runs {
     is_at_origin: bool,
     /// The near bound of the run or gap that had the cursor's very first entry.
     first: Option<Vec<u8>>,
+    /// In `bounds`: the starts of the gaps that the cursor has entered, and that were not known to have entries.
+    met: Vec<Range<usize>>,
+    /// In `bounds`: the keys directly behind the rows that have many old versions in an SSTable, with the times of those rows.
+    versioned: Vec<(Range<usize>, Timestamp)>,
+    /// See [`NextGap::Known`].
+    before_next: Vec<u8>,
+}
+
+/// Appends a bound, and returns its place.
+fn push_bound(bounds: &mut Vec<u8>, bound: &[u8]) -> Range<usize> {
+    bounds.extend_from_slice(bound);
+    bounds.len() - bound.len()..bounds.len()
 }
 
 impl Runs {
@@ -91,16 +132,51 @@ impl Runs {
         let is_leading = progress.found == 0;
         let saves_steps = entries > 1 || is_leading || self.follows_gap || meets_gap;
         let is_wanted = entries >= LONG_RUN_ENTRIES || progress.is_short() && saves_steps;
-        if is_wanted && start < end && self.bounds.len() < BOUND_BYTES_MAX {
-            let [start, end] = [start, end].map(|bound| {
-                self.bounds.extend_from_slice(bound);
-                self.bounds.len() - bound.len()..self.bounds.len()
-            });
+        if is_wanted && start < end && self.has_room() {
+            let [start, end] = [start, end].map(|bound| push_bound(&mut self.bounds, bound));
             self.finished.push(Run { start, end, since: self.since, entries, is_leading });
             if self.is_at_origin {
                 self.first = Some(self.near.clone());
             }
         }
+    }
+
+    fn has_room(&self) -> bool {
+        self.bounds.len() < BOUND_BYTES_MAX
+    }
+
+    fn add_to(&self, gaps: &Gaps, reader: Moment) {
+        for run in &self.finished {
+            let (start, end) = (&self.bounds[run.start.clone()], &self.bounds[run.end.clone()]);
+            gaps.add(Gap::new(start, end, Moment { snapshot: run.since, ..reader }, run.entries));
+        }
+    }
+
+    /// Extends the gaps back to the rows before them, so that the next scan can seek from those rows.
+    fn join_to_rows(&self, gaps: &Gaps, margins: &Margins<'_>) {
+        let new = self.finished.iter().filter(|run| !run.is_leading).map(|run| &run.start);
+        for start in new.chain(&self.met).map(|start| &self.bounds[start.clone()]) {
+            if gaps.note_met(start)
+                && let Some(margin) = margins.before(start)
+            {
+                gaps.add(margin);
+            }
+        }
+        for (key, since) in self.versioned.iter().map(|(key, since)| (&self.bounds[key.clone()], *since)) {
+            if let Some(gap) = margins.of_versions(key, since, 2 * STEPS_PER_SEEK) {
+                gaps.add(gap);
+                gaps.note_met(key);
+            }
+        }
+    }
+
+    /// Forgets the scan, and returns the bytes of the buffers for keys.
+    fn clear(&mut self) -> usize {
+        self.finished.clear();
+        self.met.clear();
+        self.versioned.clear();
+        self.bounds.clear();
+        self.bounds.capacity() + self.near.capacity() + self.far.capacity() + self.before_next.capacity()
     }
 }
 
@@ -113,6 +189,7 @@ pub struct Survey {
     is_in_run: bool,
     /// The cursor has met no entry and no gap yet.
     is_at_origin: bool,
+    next_gap: NextGap,
     runs: Option<Box<Runs>>,
     pub spare: Rc<Spare>,
 }
@@ -120,7 +197,8 @@ pub struct Survey {
 impl Survey {
     #[inline]
     pub fn new(reader: Moment, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
-        Survey { reader, opened_at: active.end(), forward, is_in_run: false, is_at_origin: true, runs: None, spare }
+        let (opened_at, next_gap) = (active.end(), NextGap::None);
+        Survey { reader, opened_at, forward, is_in_run: false, is_at_origin: true, next_gap, runs: None, spare }
     }
 
     /// If a new cursor's origin lies in a gap, moves it behind the gap and returns what it was.
@@ -134,6 +212,7 @@ impl Survey {
         if gaps.is_empty() {
             return None;
         }
+        self.next_gap = NextGap::Unknown;
         let (far, entries) = gaps.follow_from(&bound_of(origin, self.forward)?, self.reader, self.forward)?;
         let runs = self.runs.insert(self.spare.dead_runs());
         set_bound(&mut runs.near, &far, false);
@@ -195,8 +274,12 @@ impl Survey {
             return false;
         }
         self.stop_at_other_index(key, *progress);
-        gaps.follow(key, self.reader, self.forward, |near, far, entries| {
+        gaps.follow(key, self.reader, self.forward, |Chain { near, far, entries, is_met }| {
             let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
+            if !is_met && progress.takes_margins() && runs.has_room() {
+                runs.met.push(push_bound(&mut runs.bounds, near.min(far)));
+            }
+            self.next_gap = NextGap::Unknown;
             if std::mem::replace(&mut self.is_in_run, true) {
                 set_bound(&mut runs.far, near, false);
                 runs.finish(self.forward, *progress, true);
@@ -207,6 +290,59 @@ impl Survey {
             runs.begin(progress.skipped + 1, true, false);
             progress.saved = progress.saved.saturating_add(entries);
         })
+    }
+
+    /// Forward: false if [`Survey::leaves_row`] need not be asked.
+    #[inline]
+    pub fn expects_gap(&self) -> bool {
+        self.next_gap != NextGap::None && !self.is_in_run
+    }
+
+    /// Forward: false if surely no gap begins directly behind the key.
+    #[inline]
+    pub fn may_leave_row(&self, gaps: &Gaps, key: &[u8]) -> bool {
+        match (self.next_gap, &self.runs) {
+            (NextGap::Known, Some(runs)) => key >= runs.before_next.as_slice(),
+            (next_gap, _) => next_gap == NextGap::Unknown && gaps.may_have(key),
+        }
+    }
+
+    /// Forward: whether a gap with entries begins directly behind the key. If so, the cursor must go on from [`Survey::target`].
+    pub fn leaves_row(&mut self, gaps: &Gaps, key: &[u8], limit: &Bound<Vec<u8>>, progress: &mut Progress) -> bool {
+        if self.next_gap == NextGap::Known && !self.may_leave_row(gaps, key) {
+            return false;
+        }
+        self.next_gap = NextGap::None;
+        let (reader, is_short) = (self.reader, progress.is_short());
+        let look = |start: &[u8], chain: Option<Chain<'_>>| {
+            if is_beyond(limit, start, true) {
+                return false;
+            }
+            let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
+            let Some(chain) = chain.filter(|chain| chain.is_met) else {
+                set_bound(&mut runs.before_next, start.strip_suffix(&[0]).unwrap_or(start), false);
+                self.next_gap = NextGap::Known;
+                return false;
+            };
+            set_bound(&mut runs.near, chain.far, false);
+            runs.begin(progress.skipped, true, false);
+            (self.is_in_run, self.next_gap) = (true, NextGap::Unknown);
+            (progress.saved, progress.jumps) = (progress.saved.saturating_add(chain.entries), progress.jumps + 1);
+            true
+        };
+        is_short && gaps.may_have(key) && gaps.next_after(key, reader, look) == Some(true)
+    }
+
+    /// Forward: the cursor seeks past the old versions of a key, after it has stepped over many.
+    pub fn pass_versions(&mut self, key: &[u8], since: Timestamp, progress: &mut Progress) {
+        progress.skipped += STEPS_PER_SEEK;
+        if self.is_in_run || !progress.takes_margins() {
+            return;
+        }
+        let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
+        if runs.has_room() {
+            runs.versioned.push((push_bound(&mut runs.bounds, &successor(key)), since));
+        }
     }
 
     /// The far bound of the gap that was just entered.
@@ -220,19 +356,7 @@ impl Survey {
         self.runs.is_some()
     }
 
-    /// The margin before the first gap, whose near bound is `first`.
-    fn margin(&self, snapshot: &Snapshot, origin: &Bound<Vec<u8>>, first: &[u8]) -> Option<Gap> {
-        let (origin, forward) = (bound_of(origin, self.forward)?, self.forward);
-        let is_ahead = if forward { *origin < *first } else { *first < *origin };
-        if !is_ahead || index_at(&origin, forward) != index_at(first, forward) {
-            return None;
-        }
-        let outer = widened(snapshot, &origin, forward, &self.spare).unwrap_or_else(|| origin.into_owned());
-        let (start, end) = if forward { (&outer[..], first) } else { (first, &outer[..]) };
-        Some(Gap::new(start, end, Moment { snapshot: Timestamp::MIN, ..self.reader }, 0))
-    }
-
-    /// Turns the runs into gaps, and returns their entries.
+    /// Turns the runs into gaps.
     pub fn publish(
         &mut self,
         gaps: &Gaps,
@@ -240,36 +364,35 @@ impl Survey {
         origin: &Bound<Vec<u8>>,
         progress: Progress,
         has_ended: bool,
-    ) -> u64 {
+    ) -> Recorded {
         self.end_run(progress, |_| has_ended);
-        let Some(mut runs) = self.runs.take() else { return 0 };
+        let Some(mut runs) = self.runs.take() else { return Recorded::default() };
         if progress.dead() < progress.found {
             runs.finished.retain(|run| run.entries >= LONG_RUN_ENTRIES || run.is_leading && progress.is_short());
         }
         let entries: u64 = runs.finished.iter().map(|run| run.entries).sum();
+        let known = (progress.saved == 0 && entries > 0).then(|| gaps.count_in(head_of(&runs.near, 0)));
         // Scans at random places would fill an index with small gaps that no scan meets again.
-        let takes_small = progress.saved > 0 || gaps.has_few(head_of(&runs.near, 0));
+        let takes_small = known.is_none_or(|known| known < FEW_GAPS);
         let is_traced = gaps.is_traced(self.reader.state);
         let first = runs.first.take().filter(|_| is_traced && takes_small && progress.is_short());
-        let (margin, active) = (first.and_then(|first| self.margin(snapshot, origin, &first)), &snapshot.active);
-        let is_recorded = (entries >= NEW_ENTRIES_MIN || entries > 0 && takes_small || margin.is_some())
+        let margins = Margins { snapshot, state: self.reader.state, spare: &self.spare };
+        let margin = first.and_then(|first| margins.at_origin(origin, &first, self.forward));
+        let has_margins = margin.is_some() || progress.takes_margins() && runs.met.len() + runs.versioned.len() > 0;
+        let is_recorded = (entries >= NEW_ENTRIES_MIN || takes_small && (entries > 0 || has_margins))
             && is_traced
-            && active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none();
+            && snapshot.active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none();
         if is_recorded {
-            for run in &runs.finished {
-                let (start, end) = (&runs.bounds[run.start.clone()], &runs.bounds[run.end.clone()]);
-                gaps.add(Gap::new(start, end, Moment { snapshot: run.since, ..self.reader }, run.entries));
+            runs.add_to(gaps, self.reader);
+            margin.into_iter().for_each(|margin| gaps.add(margin));
+            if progress.takes_margins() {
+                runs.join_to_rows(gaps, &margins);
             }
-            if let Some(margin) = margin {
-                gaps.add(margin);
-            }
-            active.since(self.opened_at).for_each(|written| gaps.note_write(written.key));
+            snapshot.active.since(self.opened_at).for_each(|written| gaps.note_write(written.key));
         }
-        if runs.bounds.capacity() + runs.near.capacity() + runs.far.capacity() <= SPARE_BYTES_MAX {
-            runs.finished.clear();
-            runs.bounds.clear();
+        if runs.clear() <= SPARE_BYTES_MAX {
             self.spare.give_back_dead_runs(runs);
         }
-        if is_recorded { entries } else { 0 }
+        if is_recorded { Recorded { entries, are_first: known == Some(0) } } else { Recorded::default() }
     }
 }

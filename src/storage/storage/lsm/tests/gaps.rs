@@ -18,7 +18,7 @@ async fn cost(lsm: &Lsm, at: u64, direction: Direction) -> (usize, u64) {
 }
 
 #[test]
-fn a_run_of_dead_keys_costs_one_step() {
+fn a_run_of_dead_keys_costs_at_most_one_step() {
     for (spacing, flushes) in
         [2, 3, 7, 40].into_iter().flat_map(|spacing| (0..3).map(move |flushes| (spacing, flushes)))
     {
@@ -34,14 +34,85 @@ fn a_run_of_dead_keys_costs_one_step() {
                     lsm.flush().await.unwrap();
                 }
                 assert!(cost(&lsm, 3, first).await.1 >= 120 * (spacing - 1));
-                for direction in DIRECTIONS {
-                    assert_eq!(cost(&lsm, 3, direction).await, (60, 60), "{spacing} {flushes} {first:?} {direction:?}");
+                // The gap that a descending scan meets first is not joined to the row before it.
+                for (direction, steps) in DIRECTIONS.into_iter().zip([u64::from(first == Direction::Backward), 60]) {
+                    let found = cost(&lsm, 3, direction).await;
+                    assert_eq!(found, (60, steps), "{spacing} {flushes} {first:?} {direction:?}");
                     assert_eq!(cost(&lsm, 2, direction).await.0 as u64, 60 * spacing);
                 }
                 assert_eq!(lsm.newest(&row_key(1, 1)).await.unwrap(), Some((Timestamp(3), false)));
                 lsm.close().await.unwrap();
             });
         }
+    }
+}
+
+#[test]
+fn the_old_versions_of_a_row_are_passed_with_the_gap_beside_it() {
+    for (is_flushed, direction, most) in
+        [(false, Direction::Forward, 0), (true, Direction::Forward, 0), (false, Direction::Backward, 62)]
+    {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            write_rows(&lsm, 1, 0..1200, Some(b"job"), 2);
+            if is_flushed {
+                lsm.flush().await.unwrap();
+            }
+            for row in (0..1200).step_by(20) {
+                write_rows(&lsm, 1, row + 1..row + 20, None, 3);
+                (4..7).for_each(|at| write_rows(&lsm, 1, row..row + 1, Some(&[at as u8]), at));
+            }
+            assert!(cost(&lsm, 6, direction).await.1 > 2000);
+            let (rows, steps) = cost(&lsm, 6, direction).await;
+            assert!(rows == 60 && steps <= most, "{is_flushed} {direction:?}: {steps}");
+            for at in 4..7 {
+                assert_eq!(scan(&lsm, 1, at, direction).await, vec![vec![at as u8]; 60]);
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_scan_seeks_at_once_from_a_row_that_had_many_versions_in_an_sstable() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        // No gap may take the place of this key, which directly follows a row.
+        let neighbour = [row_key(1, 5), vec![0]].concat();
+        lsm.apply([(&neighbour[..], Some(&b"job"[..]))], Timestamp(2), LogPosition(2));
+        (2..15).for_each(|at| write_rows(&lsm, 1, 0..24, Some(b"job"), at));
+        lsm.flush().await.unwrap();
+        assert_eq!(cost(&lsm, 14, Direction::Forward).await, (25, 24 * 16));
+        assert_eq!(cost(&lsm, 14, Direction::Forward).await, (25, 16));
+        lsm.close().await.unwrap();
+    });
+}
+
+/// A seek costs more than a step to the next row.
+#[test]
+fn a_scan_does_not_seek_past_gaps_that_may_be_empty() {
+    // While a snapshot keeps the entries, a flush changes nothing.
+    for (refills, horizon, may_be_empty) in [(true, 1, true), (false, 3, true), (false, 1, false)] {
+        simulated(|env| async move {
+            let options = Options::new("/lsm", 64 << 20);
+            options.retention.horizon.set(Timestamp(horizon));
+            let lsm = open(&env, &options).await;
+            write_rows(&lsm, 1, 0..200, Some(b"job"), 2);
+            (0..200).step_by(10).for_each(|row| write_rows(&lsm, 1, row + 1..row + 10, None, 3));
+            cost(&lsm, 3, Direction::Forward).await;
+            assert_eq!(cost(&lsm, 3, Direction::Forward).await, (20, 0));
+            match refills {
+                true => (0..200).step_by(10).for_each(|row| write_rows(&lsm, 1, row + 5..row + 6, Some(b"job"), 4)),
+                false => lsm.flush().await.unwrap(),
+            }
+            let mut cursor =
+                lsm.cursor(View::at(Timestamp(4)), (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
+            while cursor.next().await.unwrap() {}
+            assert_eq!(cursor.jumps(), if may_be_empty { 0 } else { 20 });
+            drop(cursor);
+            assert_eq!(cost(&lsm, 4, Direction::Forward).await, (if refills { 40 } else { 20 }, 0));
+            lsm.close().await.unwrap();
+        });
     }
 }
 
@@ -140,24 +211,24 @@ fn polls_of_a_margin_or_a_part_of_a_gap_lead_to_one_cleanup_of_all_of_it() {
 #[test]
 fn a_lookahead_finds_the_runs_that_later_polls_reach() {
     for (direction, flushes) in DIRECTIONS.into_iter().flat_map(|direction| (0..3).map(move |it| (direction, it))) {
-        // The control: without a pause between the polls, no lookahead runs.
-        for pauses in [true, false] {
+        // The control: without a pause between the polls, no lookahead runs. Short runs are one core's share of long ones.
+        for (pauses, apart) in [(true, 200), (false, 200), (true, 10), (false, 10)] {
             simulated(|env| async move {
                 let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-                write_rows(&lsm, 1, 1..8200, Some(b"job"), 2);
+                write_rows(&lsm, 1, 1..41 * apart, Some(b"job"), 2);
                 if flushes > 0 {
                     lsm.flush().await.unwrap();
                 }
-                (0..41).for_each(|job| write_rows(&lsm, 1, 200 * job + 1..200 * (job + 1), None, 3));
+                (0..41).for_each(|job| write_rows(&lsm, 1, apart * job + 1..apart * (job + 1), None, 3));
                 if flushes > 1 {
                     lsm.flush().await.unwrap();
                 }
                 let mut most = 0;
                 for taken in 0..40 {
-                    let (row, all) = (200 * (taken + 1), index_of(&row_key(1, 0)));
+                    let (row, all) = (apart * (taken + 1), index_of(&row_key(1, 0)));
                     let (row, keys) = match direction {
                         Direction::Forward => (row, all.start..row_key(1, row + 1)),
-                        Direction::Backward => (8200 - row, row_key(1, 8200 - row)..all.end),
+                        Direction::Backward => (41 * apart - row, row_key(1, 41 * apart - row)..all.end),
                     };
                     let (job, steps) = poll(&lsm, 3 + taken, keys, direction).await;
                     assert_eq!(job, Some(row_key(1, row)));
@@ -167,11 +238,108 @@ fn a_lookahead_finds_the_runs_that_later_polls_reach() {
                         env.sleep(Duration::from_secs(1)).await;
                     }
                 }
-                assert_eq!(most <= 10, pauses, "{direction:?}, {flushes} flushes: {most}");
+                assert_eq!(most <= 10, pauses, "{direction:?}, {flushes} flushes, {apart} apart: {most}");
                 lsm.close().await.unwrap();
             });
         }
     }
+}
+
+#[test]
+fn a_lookahead_finds_the_batch_that_was_deleted_since_the_last_poll() {
+    // The control: without a pause between the polls, no lookahead runs.
+    for (direction, pauses) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, true), (direction, false)]) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            let mut most = 0;
+            for batch in 1..20 {
+                let (rows, before) = (100 * batch..100 * batch + 100, lsm.statistics().skipped_entries);
+                write_rows(&lsm, 1, rows.clone(), Some(b"job"), 2 * batch);
+                let (view, all) = (View::at(Timestamp(2 * batch)), index_of(&row_key(1, 0)));
+                let mut cursor = lsm.cursor(view, (Bound::Included(all.start), Bound::Excluded(all.end)), direction);
+                while cursor.next().await.unwrap() {}
+                drop(cursor);
+                most = most.max(lsm.statistics().skipped_entries - before);
+                write_rows(&lsm, 1, rows, None, 2 * batch + 1);
+                if pauses {
+                    env.sleep(Duration::from_micros(10)).await;
+                }
+            }
+            assert_eq!(most <= 2, pauses, "{direction:?}: {most}");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// The purge reaches far behind the rows that the poll has read.
+#[test]
+fn a_lookahead_follows_a_purge_also_among_the_gaps_and_scans_of_other_tables() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        let poll_queue = async |at| poll(&lsm, at, index_of(&row_key(1, 0)), Direction::Forward).await;
+        write_rows(&lsm, 1, 0..2000, Some(b"job"), 2);
+        poll_queue(2).await;
+        write_rows(&lsm, 1, 0..1, None, 3);
+        poll_queue(3).await;
+        env.sleep(Duration::from_secs(1)).await;
+        for table in 2..30 {
+            write_rows(&lsm, table, 0..500, Some(b"row"), 2);
+            (0..500).step_by(5).for_each(|row| write_rows(&lsm, table, row + 1..row + 5, None, 3));
+            scan(&lsm, table, 3, Direction::Forward).await;
+        }
+        write_rows(&lsm, 1, 1..1990, None, 4);
+        env.sleep(Duration::from_secs(1)).await;
+        let (job, steps) = poll_queue(4).await;
+        assert!(job == Some(row_key(1, 1990)) && steps <= 2, "{steps} steps");
+        lsm.close().await.unwrap();
+    });
+}
+
+#[test]
+fn the_watches_of_idle_tables_leave_room_for_a_queue() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        for table in 1..20 {
+            write_rows(&lsm, table, 0..60, Some(b"row"), 2);
+        }
+        for idle in 3..20 {
+            scan(&lsm, idle, 2, Direction::Forward).await;
+            write_rows(&lsm, idle, 0..60, None, 3);
+        }
+        // The worker reads another table before it commits.
+        for table in [1, 2] {
+            scan(&lsm, table, 3, Direction::Forward).await;
+        }
+        write_rows(&lsm, 1, 0..60, None, 4);
+        env.sleep(Duration::from_secs(1)).await;
+        assert_eq!(cost(&lsm, 4, Direction::Forward).await, (0, 0));
+        lsm.close().await.unwrap();
+    });
+}
+
+#[test]
+fn only_deletes_in_a_range_that_is_still_polled_start_lookaheads() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        let looks_ahead = async |rows: Range<u64>| {
+            let before = lsm.statistics().lookahead_entries;
+            write_rows(&lsm, 1, rows, None, 3);
+            env.sleep(Duration::from_micros(10)).await;
+            lsm.statistics().lookahead_entries > before
+        };
+        write_rows(&lsm, 1, 9000..9100, Some(b"job"), 2);
+        assert!(!looks_ahead(9090..9100).await, "nothing is polled");
+        poll(&lsm, 3, index_of(&row_key(1, 0)), Direction::Forward).await;
+        assert!(!looks_ahead(9080..9090).await, "the poll has read only the first row");
+        assert!(!looks_ahead(0..1).await, "a single delete");
+        assert!(looks_ahead(1..2).await);
+        let mut lookaheads = 0;
+        for row in (2..2000).step_by(2) {
+            lookaheads += u32::from(looks_ahead(row..row + 2).await);
+        }
+        assert!((100..600).contains(&lookaheads), "{lookaheads}");
+        lsm.close().await.unwrap();
+    });
 }
 
 type Rows = BTreeMap<u64, Option<Vec<u8>>>;
@@ -266,6 +434,17 @@ impl Model {
         self.open = Some((at, writes));
     }
 
+    /// Gives some rows so many versions that a scan of an SSTable seeks past them.
+    fn update_often(&mut self) {
+        let rows = self.rows(4);
+        for _ in 0..10 {
+            let at = self.tick();
+            let writes = rows.clone().map(|row| (row, Some(format!("{row} {}", at.0).into_bytes()))).collect();
+            self.apply(&writes, at);
+            self.commit(writes);
+        }
+    }
+
     fn delete_range(&mut self) {
         let (at, rows) = (self.tick(), self.rows(30));
         let range = DeletedRange { start: key(rows.start).into(), end: key(rows.end).into(), at };
@@ -315,18 +494,13 @@ impl Model {
         true
     }
 
-    /// Starts a lookahead, which the next steps may meet while it waits for a block.
-    async fn look_ahead(&mut self, env: &Env) {
-        let origin = Bound::Included(key(self.random.below(self.keys)));
-        self.lsm.engine().cleanup.lookaheads.request(&origin, DIRECTIONS[self.random.below(2) as usize]);
-        env.sleep(Duration::from_micros(self.random.below(300))).await;
-    }
-
     async fn step(&mut self, env: &Env) -> bool {
         match self.random.below(100) {
             0 => self.lsm.flush().await.unwrap(),
             1 if self.open.is_none() => self.delete_range(),
-            40..44 if !self.keeps_gaps => self.look_ahead(env).await,
+            // Lookaheads start, and the next steps may meet one while it waits for a block.
+            40..44 if !self.keeps_gaps => env.sleep(Duration::from_micros(self.random.below(300))).await,
+            44 if self.open.is_none() => self.update_often(),
             2..10 if !self.keeps_gaps => self.transact(env).await,
             10..14 => {
                 let Some((version, writes)) = self.open.clone() else { return true };
@@ -365,6 +539,7 @@ async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
     for _ in 0..if seed <= 8 { 1000 } else { 100 } {
         agrees = agrees && model.step(env).await;
     }
+    assert!(seed > 8 || keeps_gaps || !agrees || model.lsm.statistics().lookahead_entries > 0);
     model.lsm.close().await.unwrap();
     agrees
 }

@@ -1,0 +1,190 @@
+//! The key ranges that polls read, and which of them need a lookahead.
+//!
+//! A poll is a short scan that meets dead entries, reads a page, or begins at the edge of an index. The next poll would step over what
+//! is deleted in its range meanwhile, and over the dead entries behind that range. A lookahead finds both first.
+//!
+//! Watches only choose where to look: no result depends on them.
+
+use super::gaps::{PARTITION_BITS, index_at, set_bound, without_partition};
+use super::{Direction, Range, survey::Recorded};
+use crate::base::key::prefix_end;
+use crate::env::signal::Signal;
+use crate::storage::lsm::head::head_of;
+use std::{cell::RefCell, ops::Bound};
+
+/// A range of the older half makes room for a new one, and first one without deletes: most scans of small tables are no polls.
+const WATCHES_MAX: usize = 16;
+/// A lookahead ends after so many rows, so it is of no use to a poll that reads more.
+pub(super) const ROWS_MAX: u64 = 128;
+/// A poll that records so many dead entries has the rows behind its range scanned.
+const MANY_ENTRIES: u64 = 64;
+/// So many are enough if the poll has left a watched range: they may be one core's share of a long run.
+const FEW_ENTRIES: u64 = 4;
+/// A single delete costs the next poll less than a lookahead would.
+const DELETES_MIN: u32 = 2;
+/// A range is no longer watched after so many lookaheads without a poll.
+const LOOKAHEADS_MAX: u32 = 512;
+
+/// A scan that has ended.
+pub(super) struct Scan<'a> {
+    pub origin: &'a [u8],
+    pub reached: &'a [u8],
+    pub direction: Direction,
+    pub rows: u64,
+}
+
+/// A scan from the start of a watched range to the end of its index.
+pub(super) struct Lookahead {
+    pub range: Range,
+    pub direction: Direction,
+    /// It may end once it has read so many rows, and has passed the farthest key that was deleted.
+    pub rows: u64,
+    pub deleted: Option<Vec<u8>>,
+}
+
+/// The keys from `near` to `far`, in the direction of its polls. They may lie in several partitions of the index.
+#[derive(Default)]
+struct Watch {
+    index: u64,
+    forward: bool,
+    near: Vec<u8>,
+    far: Vec<u8>,
+    /// Those that the last poll has read.
+    rows: u64,
+    had_deletes: bool,
+    /// The deletes that no scan has met, and the farthest of their keys.
+    deletes: u32,
+    deleted: Vec<u8>,
+    wants_more: bool,
+    /// Since the last poll.
+    lookaheads: u32,
+}
+
+impl Watch {
+    fn precedes(&self, one: &[u8], other: &[u8]) -> bool {
+        if self.forward { one < other } else { other < one }
+    }
+
+    fn overlaps(&self, near: &[u8], far: &[u8]) -> bool {
+        !self.precedes(far, &self.near) && !self.precedes(&self.far, near)
+    }
+
+    fn lookahead(&self) -> Lookahead {
+        let (near, first_partition) = (self.near.clone(), (self.index << PARTITION_BITS).to_be_bytes());
+        let prefix = &first_partition[..first_partition.len() - PARTITION_BITS as usize / 8];
+        let (range, direction) = if self.forward {
+            ((Bound::Included(near), prefix_end(prefix).map_or(Bound::Unbounded, Bound::Excluded)), Direction::Forward)
+        } else {
+            ((Bound::Included(prefix.to_vec()), Bound::Excluded(near)), Direction::Backward)
+        };
+        let rows = if self.wants_more { ROWS_MAX } else { self.rows.max(1) };
+        Lookahead { range, direction, rows, deleted: (self.deletes > 0).then(|| self.deleted.clone()) }
+    }
+}
+
+/// The polled ranges of one tree.
+#[derive(Default)]
+pub struct Watches {
+    /// The last is the one that was polled last.
+    watches: RefCell<Vec<Watch>>,
+    wanted: Signal,
+}
+
+impl Scan<'_> {
+    fn forward(&self) -> bool {
+        self.direction == Direction::Forward
+    }
+
+    fn index(&self) -> u64 {
+        without_partition(index_at(self.origin, self.forward()))
+    }
+
+    fn place_in(&self, watches: &[Watch]) -> Option<usize> {
+        let name = (self.index(), self.forward());
+        watches.iter().rposition(|it| (it.index, it.forward) == name && it.overlaps(self.origin, self.reached))
+    }
+}
+
+impl Watches {
+    /// Watches the range of a poll.
+    pub(super) fn note_poll(&self, poll: &Scan<'_>, recorded: &Recorded) {
+        let mut watches = self.watches.borrow_mut();
+        let place = poll.place_in(&watches);
+        match place {
+            Some(place) => watches[place..].rotate_left(1),
+            None if watches.len() < WATCHES_MAX => watches.push(Watch::default()),
+            None => {
+                let evicted = watches[..WATCHES_MAX / 2].iter().position(|watch| !watch.had_deletes).unwrap_or(0);
+                watches[evicted..].rotate_left(1);
+            }
+        }
+        let (Some(watch), is_new) = (watches.last_mut(), place.is_none()) else { return };
+        if is_new {
+            (watch.index, watch.forward) = (poll.index(), poll.forward());
+            (watch.had_deletes, watch.deletes, watch.wants_more) = (false, 0, false);
+        }
+        if is_new || watch.precedes(poll.origin, &watch.near) {
+            set_bound(&mut watch.near, poll.origin, false);
+        }
+        let has_left = !is_new && watch.precedes(&watch.far, poll.reached);
+        if is_new || has_left {
+            set_bound(&mut watch.far, poll.reached, false);
+        }
+        if recorded.entries > 0 && watch.deletes > 0 && !watch.precedes(poll.reached, &watch.deleted) {
+            watch.deletes = 0;
+        }
+        (watch.rows, watch.lookaheads) = (poll.rows, 0);
+        let entries_min = if has_left { FEW_ENTRIES } else { MANY_ENTRIES };
+        if (recorded.are_first || recorded.entries >= entries_min) && poll.rows < ROWS_MAX {
+            // Polls may move on over rows that stay. Those of other partitions keep their place in the range.
+            if watch.deletes == 0 && head_of(&watch.near, 0) == head_of(poll.origin, 0) {
+                set_bound(&mut watch.near, poll.origin, false);
+            }
+            watch.wants_more = true;
+            self.wanted.set();
+        }
+    }
+
+    /// The watched range grows to where a lookahead has come. If that has read all its rows, the range ends there.
+    pub(super) fn note_lookahead(&self, scan: &Scan<'_>) {
+        let mut watches = self.watches.borrow_mut();
+        if let Some(watch) = scan.place_in(&watches).map(|place| &mut watches[place])
+            && (scan.rows >= ROWS_MAX || watch.precedes(&watch.far, scan.reached))
+        {
+            set_bound(&mut watch.far, scan.reached, false);
+        }
+    }
+
+    /// A tombstone is written.
+    pub fn note_delete(&self, key: &[u8]) {
+        let index = without_partition(head_of(key, 0));
+        for watch in self.watches.borrow_mut().iter_mut().filter(|it| it.index == index && it.overlaps(key, key)) {
+            if watch.deletes == 0 || watch.precedes(&watch.deleted, key) {
+                set_bound(&mut watch.deleted, key, false);
+            }
+            (watch.had_deletes, watch.deletes) = (true, watch.deletes.saturating_add(1));
+            if watch.deletes == DELETES_MIN {
+                self.wanted.set();
+            }
+        }
+    }
+
+    /// Waits until a lookahead is due.
+    pub(super) async fn next_due(&self) -> Lookahead {
+        loop {
+            if let Some(due) = self.take_due() {
+                return due;
+            }
+            self.wanted.wait().await;
+        }
+    }
+
+    fn take_due(&self) -> Option<Lookahead> {
+        let mut watches = self.watches.borrow_mut();
+        watches.retain(|watch| watch.lookaheads < LOOKAHEADS_MAX);
+        let watch = watches.iter_mut().find(|watch| watch.wants_more || watch.deletes >= DELETES_MIN)?;
+        let lookahead = watch.lookahead();
+        (watch.deletes, watch.wants_more, watch.lookaheads) = (0, false, watch.lookaheads + 1);
+        Some(lookahead)
+    }
+}
