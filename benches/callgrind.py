@@ -6,7 +6,10 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-COMMAND = ["valgrind", "-q", "--tool=callgrind", "--dump-instr=yes", "--dump-line=no"]
+# From 8 KiB on glibc copies with `rep movsb`, which valgrind counts once for each byte. The count of the driver's reads would then
+# depend on whether a batch's reply happens to reach that size.
+COMMAND = ["env", f"GLIBC_TUNABLES=glibc.cpu.x86_rep_movsb_threshold={1 << 30}"]
+COMMAND += ["valgrind", "-q", "--tool=callgrind", "--dump-instr=yes", "--dump-line=no"]
 COMMAND += ["--compress-pos=no", "--compress-strings=no"]
 ALLOCATES = re.compile(r"mi_(malloc|zalloc|realloc)_aligned$")
 COPIES = re.compile("_*mem(cpy|move)")
