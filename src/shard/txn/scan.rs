@@ -418,7 +418,9 @@ impl Scan {
         overlay.has_passed_newer |= self.cursor.has_passed_newer();
         let (low, high) = rest(&self.range, overlay.passed.as_deref(), self.direction == Direction::Backward);
         let range = (low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec));
+        let is_page = self.cursor.is_page();
         self.cursor = self.transactions.0.lsm.cursor(self.transactions.tree_view(&self.view), range, self.direction);
+        self.cursor.set_page(is_page);
         self.at = At::Behind;
         self.open_joiner();
         self.advance_overlay();

@@ -233,8 +233,26 @@ fn a_poll_does_not_step_over_the_batch_that_the_last_one_took() {
             queue.run(&insert(&format!("{first}, {first} + 99"))).await;
             let (result, steps) = queue.run(&format!("DELETE FROM job WHERE id IN ({batch})")).await;
             assert!(result == "DELETE 100" && steps <= STEPS_MAX, "{result}, {steps} steps");
+            // The tablets learn of the commit in the background, and their lookaheads follow that.
+            queue.meter.scenario.env.sleep(Duration::from_millis(10)).await;
         }
         assert!(queue.all_steps() - before > 1500, "the control: each batch leaves 200 dead entries");
+    });
+}
+
+/// The purge is so large that it spills, and its tombstones stay undecided for a while.
+#[test]
+fn a_poll_does_not_step_over_a_purge_that_followed_the_last_one() {
+    with_queue(&["INSERT INTO job SELECT g, g FROM generate_series(1, 3000) g"], async |queue| {
+        let poll = "SELECT id FROM job ORDER BY due LIMIT 10";
+        queue.poll(poll, 1).await;
+        let before = queue.all_steps();
+        for text in ["BEGIN; DELETE FROM job WHERE id < 3000", "COMMIT"] {
+            queue.run(text).await;
+            queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
+        }
+        queue.poll(poll, 3000).await;
+        assert!(queue.all_steps() - before > 5000, "the control: the purge leaves 6,000 dead entries in the index");
     });
 }
 
@@ -274,11 +292,12 @@ fn polls_step_over_few_entries_among_scattered_jobs_that_were_updated_or_are_loc
         queue.run(&idle).await;
         let (result, steps) = queue.run(&idle).await;
         assert!(result == "DELETE 0" && steps <= STEPS_MAX, "{result}, {steps} steps");
-        let (_, steps) = queue.run(&poll("WHERE state = 1 ORDER BY id DESC")).await;
-        assert!(steps >= 90, "the control: a descending poll does not seek from its rows, but took {steps} steps");
         for (job, order) in (13..30).zip(["ORDER BY id", "ORDER BY rank"].into_iter().cycle()) {
             queue.poll(&poll(order), 20 * job).await;
         }
+        queue.run(&insert("10, 1800, 20")).await;
+        let (_, steps) = queue.run(&idle).await;
+        assert!(steps > STEPS_MAX, "the control: new jobs end the gaps, but the poll took {steps} steps");
     });
 }
 

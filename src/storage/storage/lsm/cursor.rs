@@ -186,6 +186,11 @@ impl Cursor {
         self.is_page = is_page;
     }
 
+    /// See [`Cursor::set_page`].
+    pub fn is_page(&self) -> bool {
+        self.is_page
+    }
+
     /// Goes to the next entry. The fast path: no await, no allocation.
     #[inline]
     pub fn try_next(&mut self) -> Result<Step> {

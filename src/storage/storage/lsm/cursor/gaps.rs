@@ -15,6 +15,9 @@ use std::ops::Range;
 
 /// The memory of one tree's gaps.
 const BYTES_MAX: usize = 256 << 10;
+/// An index is crowded with so many gaps, or with so many bytes while half of the tree's memory is in use.
+const CROWDED_GAPS: usize = 768;
+const CROWDED_BYTES: usize = BYTES_MAX / 16;
 /// Up to so many adjacent gaps stay apart. One joined gap would be too new for a reader that is a single delete behind.
 const CHAIN_MAX: usize = 12;
 /// After so many splits without a scan, a write keeps only one side of a gap, so that refilling a table stays cheap.
@@ -282,6 +285,15 @@ impl Gaps {
         self.indexes.borrow().get(&index).map_or(0, |index| index.gaps.len())
     }
 
+    /// Whether an index has its share of the memory, so that more gaps in it would soon evict others.
+    pub fn is_crowded(&self, index: u64) -> bool {
+        let (indexes, bytes) = (self.indexes.borrow(), |it: &IndexGaps| it.gaps.iter().map(Gap::bytes).sum::<usize>());
+        indexes.get(&index).is_some_and(|own| {
+            own.gaps.len() >= CROWDED_GAPS
+                || bytes(own) >= CROWDED_BYTES && indexes.values().map(bytes).sum::<usize>() > BYTES_MAX / 2
+        })
+    }
+
     /// False if the key's index has no gaps.
     #[inline]
     pub fn may_have(&self, key: &[u8]) -> bool {
@@ -494,6 +506,7 @@ impl Gaps {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{base::ids::StorageId, storage::lsm::tests::row_key};
 
     #[test]
     fn memory_is_bounded_and_a_gap_in_use_stays() {
@@ -509,6 +522,31 @@ mod tests {
         assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.bytes.get()));
         (0..=WRITES_MAX).for_each(|_| gaps.note_write(&key(7)));
         assert!(!gaps.may_have(&key(1)));
+    }
+
+    #[test]
+    fn the_indexes_that_fill_the_memory_are_crowded_whatever_their_keys() {
+        let now = Moment { snapshot: Timestamp(1), state: 0 };
+        for (indexes, padding, each, is_crowded) in
+            [(1, 0, 500, false), (1, 0, 800, true), (4, 0, 200, false), (4, 0, 700, true), (1, 500, 700, true)]
+        {
+            let gaps = Gaps::default();
+            let key = |index: u64, at: u64| [&index.to_be_bytes()[..], &at.to_be_bytes(), &vec![0; padding]].concat();
+            gaps.add(Gap::new(&key(9, 0), &key(9, 5), now, 1 << 60));
+            for (at, index) in (0..each).flat_map(|at| (0..indexes).map(move |index| (at, index))) {
+                gaps.add(Gap::new(&key(index, 10 * at), &key(index, 10 * at + 5), now, 1000 + at));
+            }
+            assert!((0..indexes).all(|index| gaps.is_crowded(index) == is_crowded), "{indexes} of {each} gaps");
+            assert!(gaps.count_in(9) == 1 && !gaps.is_crowded(9));
+        }
+    }
+
+    #[test]
+    fn the_gaps_of_a_dropped_table_go_with_the_next_flush() {
+        let (gaps, now) = (Gaps::default(), Moment { snapshot: Timestamp(1), state: 0 });
+        (1..3).for_each(|table| gaps.add(Gap::new(&row_key(table, 0), &row_key(table, 5), now, 10)));
+        gaps.note_new_sstables(&Gone { storages: [StorageId(1)].into(), ..Gone::default() }, |_| Timestamp::MIN);
+        assert_eq!([1, 2].map(|table| gaps.count_in(head_of(&row_key(table, 0), 0))), [0, 1]);
     }
 
     #[test]

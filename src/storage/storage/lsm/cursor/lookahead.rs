@@ -7,8 +7,6 @@ use crate::error::Result;
 use crate::storage::lsm::{cleanup::REST_FACTOR, engine::Engine, retention::View};
 use std::time::Duration;
 
-/// In an index with so many gaps only deletes start a lookahead: scans at random places gain nothing from one.
-const GAPS_MAX: usize = 768;
 /// A lookahead ends after so many steps or block reads.
 const STEPS_MAX: u64 = 1 << 18;
 const LOADS_MAX: u32 = 1024;
@@ -37,20 +35,23 @@ pub async fn look_ahead_when_due(engine: &Engine) {
 async fn look_ahead(engine: &Engine, Lookahead { range, direction, rows, deleted }: Lookahead) -> Result<()> {
     let forward = direction == Direction::Forward;
     let origin = key_of(if forward { &range.0 } else { &range.1 }).unwrap_or_default();
-    if deleted.is_none() && engine.cleanup.gaps.count_in(index_at(origin, forward)) >= GAPS_MAX {
+    // Scans at random places fill an index with gaps, and gain nothing from a lookahead.
+    if deleted.is_none() && engine.cleanup.gaps.is_crowded(index_at(origin, forward)) {
         return Ok(());
     }
     let is_past_deleted = |key: &[u8]| deleted.as_deref().is_none_or(|it| if forward { it < key } else { key < it });
     let (mut cursor, mut loads) = (Cursor::new(engine, View::at(Timestamp::MAX), range, direction, 0), 0);
     // It ends at an undecided version: those of a large transaction form no gap, and do not count as steps.
     cursor.has_passed_newer = false;
-    while !cursor.has_passed_newer
-        && cursor.progress.found < ROWS_MAX
-        && cursor.progress.skipped < STEPS_MAX
-        && loads < LOADS_MAX
-    {
+    while cursor.progress.found < ROWS_MAX && cursor.progress.skipped < STEPS_MAX && loads < LOADS_MAX {
         cursor.pause_at = cursor.progress.skipped + SLICE_STEPS;
         match cursor.try_next()? {
+            _ if cursor.has_passed_newer => {
+                if deleted.is_some() {
+                    engine.cleanup.watches.note_blocked(&cursor.scan());
+                }
+                break;
+            }
             Step::End => break,
             Step::Entry if cursor.progress.found >= rows && is_past_deleted(cursor.key()) => break,
             Step::Load if !cursor.must_pause() => {

@@ -12,7 +12,7 @@ use crate::env::signal::Signal;
 use crate::storage::lsm::head::head_of;
 use std::{cell::RefCell, ops::Bound};
 
-/// A range of the older half makes room for a new one, and first one without deletes: most scans of small tables are no polls.
+/// The least active range of the older half makes room for a new one: most scans of small tables are no polls.
 const WATCHES_MAX: usize = 16;
 /// A lookahead ends after so many rows, so it is of no use to a poll that reads more.
 pub(super) const ROWS_MAX: u64 = 128;
@@ -42,6 +42,15 @@ pub(super) struct Lookahead {
     pub deleted: Option<Vec<u8>>,
 }
 
+/// The strongest sign so far that a range holds a queue.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Activity {
+    #[default]
+    None,
+    DeadEntries,
+    Deletes,
+}
+
 /// The keys from `near` to `far`, in the direction of its polls. They may lie in several partitions of the index.
 #[derive(Default)]
 struct Watch {
@@ -51,10 +60,12 @@ struct Watch {
     far: Vec<u8>,
     /// Those that the last poll has read.
     rows: u64,
-    had_deletes: bool,
+    activity: Activity,
     /// The deletes that no scan has met, and the farthest of their keys.
     deletes: u32,
     deleted: Vec<u8>,
+    /// The lookahead for some deletes has ended at an undecided version, and must run again after the next decision.
+    is_blocked: bool,
     wants_more: bool,
     /// Since the last poll.
     lookaheads: u32,
@@ -67,6 +78,10 @@ impl Watch {
 
     fn overlaps(&self, near: &[u8], far: &[u8]) -> bool {
         !self.precedes(far, &self.near) && !self.precedes(&self.far, near)
+    }
+
+    fn has_deletes(&self) -> bool {
+        self.deletes > 0 || self.is_blocked
     }
 
     fn lookahead(&self) -> Lookahead {
@@ -114,14 +129,17 @@ impl Watches {
             Some(place) => watches[place..].rotate_left(1),
             None if watches.len() < WATCHES_MAX => watches.push(Watch::default()),
             None => {
-                let evicted = watches[..WATCHES_MAX / 2].iter().position(|watch| !watch.had_deletes).unwrap_or(0);
+                let evicted = (0..WATCHES_MAX / 2).min_by_key(|place| watches[*place].activity).unwrap_or(0);
                 watches[evicted..].rotate_left(1);
             }
         }
         let (Some(watch), is_new) = (watches.last_mut(), place.is_none()) else { return };
         if is_new {
             (watch.index, watch.forward) = (poll.index(), poll.forward());
-            (watch.had_deletes, watch.deletes, watch.wants_more) = (false, 0, false);
+            (watch.activity, watch.deletes, watch.is_blocked, watch.wants_more) = (Activity::None, 0, false, false);
+        }
+        if recorded.entries >= FEW_ENTRIES {
+            watch.activity = watch.activity.max(Activity::DeadEntries);
         }
         if is_new || watch.precedes(poll.origin, &watch.near) {
             set_bound(&mut watch.near, poll.origin, false);
@@ -137,7 +155,7 @@ impl Watches {
         let entries_min = if has_left { FEW_ENTRIES } else { MANY_ENTRIES };
         if (recorded.are_first || recorded.entries >= entries_min) && poll.rows < ROWS_MAX {
             // Polls may move on over rows that stay. Those of other partitions keep their place in the range.
-            if watch.deletes == 0 && head_of(&watch.near, 0) == head_of(poll.origin, 0) {
+            if !watch.has_deletes() && head_of(&watch.near, 0) == head_of(poll.origin, 0) {
                 set_bound(&mut watch.near, poll.origin, false);
             }
             watch.wants_more = true;
@@ -155,14 +173,30 @@ impl Watches {
         }
     }
 
+    /// The lookahead for some deletes has ended at an undecided version.
+    pub(super) fn note_blocked(&self, scan: &Scan<'_>) {
+        let mut watches = self.watches.borrow_mut();
+        if let Some(place) = scan.place_in(&watches) {
+            watches[place].is_blocked = true;
+        }
+    }
+
+    /// A transaction with provisional versions has committed or rolled back.
+    pub fn note_decision(&self) {
+        for watch in self.watches.borrow_mut().iter_mut().filter(|watch| watch.is_blocked) {
+            (watch.is_blocked, watch.deletes) = (false, watch.deletes.max(DELETES_MIN));
+            self.wanted.set();
+        }
+    }
+
     /// A tombstone is written.
     pub fn note_delete(&self, key: &[u8]) {
         let index = without_partition(head_of(key, 0));
         for watch in self.watches.borrow_mut().iter_mut().filter(|it| it.index == index && it.overlaps(key, key)) {
-            if watch.deletes == 0 || watch.precedes(&watch.deleted, key) {
+            if !watch.has_deletes() || watch.precedes(&watch.deleted, key) {
                 set_bound(&mut watch.deleted, key, false);
             }
-            (watch.had_deletes, watch.deletes) = (true, watch.deletes.saturating_add(1));
+            (watch.activity, watch.deletes) = (Activity::Deletes, watch.deletes.saturating_add(1));
             if watch.deletes == DELETES_MIN {
                 self.wanted.set();
             }

@@ -295,6 +295,39 @@ fn a_lookahead_follows_a_purge_also_among_the_gaps_and_scans_of_other_tables() {
     });
 }
 
+/// Two transactions have spilled their deletes, and commit one after the other.
+#[test]
+fn a_lookahead_that_meets_undecided_deletes_runs_again_after_their_commit() {
+    // The control: without notice of the commits, no lookahead runs.
+    for (direction, notifies) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, true), (direction, false)]) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            let provisional = &lsm.engine().options.retention.provisional;
+            write_rows(&lsm, 1, 0..200, Some(b"job"), 2);
+            let all = index_of(&row_key(1, 0));
+            let range = (Bound::Included(all.start), Bound::Excluded(all.end));
+            let mut cursor = lsm.cursor(View::at(Timestamp(2)), range, direction);
+            while cursor.next().await.unwrap() {}
+            drop(cursor);
+            for (version, rows) in [(3, 1..100), (4, 100..199)] {
+                provisional.borrow_mut().set(Timestamp(version), Resolution::Open);
+                write_rows(&lsm, 1, rows, None, version);
+                env.sleep(Duration::from_secs(1)).await;
+            }
+            for version in [3, 4] {
+                provisional.borrow_mut().set(Timestamp(version), Resolution::Committed(Timestamp(version + 2)));
+                if notifies {
+                    lsm.note_decisions();
+                }
+                env.sleep(Duration::from_millis(100)).await;
+            }
+            let (rows, steps) = cost(&lsm, 6, direction).await;
+            assert_eq!((rows, steps <= 2), (2, notifies), "{direction:?}: {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
 #[test]
 fn the_watches_of_idle_tables_leave_room_for_a_queue() {
     simulated(|env| async move {
