@@ -435,6 +435,7 @@ impl Transactions {
             open.own = open.spilled.iter().map(|(_, version)| *version).collect();
             open.key_preserving.retain(|version| open.own.binary_search(version).is_ok());
             open.spills += 1;
+            self.0.lsm.note_decisions();
         }
         let over = |(_, wait): &(u64, Rc<Wait>)| wait.statement <= *statements.end();
         let (over, waits): (Vec<_>, Vec<_>) = mem::take(&mut open.waits).into_iter().partition(over);

@@ -256,6 +256,24 @@ fn a_poll_does_not_step_over_a_purge_that_followed_the_last_one() {
     });
 }
 
+/// Another transaction has spilled a job at the head of the queue, which ends the purge's lookahead.
+#[test]
+fn a_poll_does_not_step_over_a_purge_behind_a_job_that_a_savepoint_took_back() {
+    with_queue(&["INSERT INTO job SELECT g, g FROM generate_series(1, 6000) g"], async |queue| {
+        let (poll, mut other) = ("SELECT id FROM job ORDER BY due LIMIT 10", queue.meter.session(0, 0));
+        queue.poll(poll, 1).await;
+        let spill = "BEGIN; SAVEPOINT s; INSERT INTO job VALUES (0, 0); DELETE FROM job WHERE id > 2000";
+        ask(&mut other, spill).await.unwrap();
+        let before = queue.all_steps();
+        queue.run("DELETE FROM job WHERE id < 1000").await;
+        queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
+        ask(&mut other, "ROLLBACK TO s; COMMIT").await.unwrap();
+        queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
+        queue.poll(poll, 1000).await;
+        assert!(queue.all_steps() - before > 1500, "the control: the purge leaves 2,000 dead entries in the index");
+    });
+}
+
 #[test]
 fn polls_of_timers_step_over_few_of_the_cancelled_ones() {
     let setup = &["INSERT INTO job SELECT g, g FROM generate_series(1, 2000) g", "DELETE FROM job WHERE id % 200 > 0"];
