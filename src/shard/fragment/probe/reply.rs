@@ -1,6 +1,6 @@
 //! Builds the reply to a probe from the entries that it finds, and reads their rows.
 
-use super::{Halt, Layout, unread};
+use super::{Halt, Layout, is_page, unread};
 use crate::{
     base::{limits::BATCH_BYTES, row::long::Unread, time::Timestamp},
     error::Result,
@@ -58,7 +58,9 @@ impl<'a> Reply<'a> {
         }
         self.room -= 1;
         if self.bytes.capacity() == 0 {
-            self.bytes = Vec::with_capacity(BYTES_USUAL);
+            // A page is usually filled, so it need not begin small and grow.
+            let expected = if is_page(self.call) { self.expected_bytes(entry) } else { 0 };
+            self.bytes = Vec::with_capacity(expected.max(BYTES_USUAL));
         }
         if self.call.wants_versions {
             push_entry(entry, &at.0.to_le_bytes(), &mut self.bytes);
@@ -71,11 +73,17 @@ impl<'a> Reply<'a> {
         }
     }
 
+    /// Those of this entry and of the rest up to the limit, if they are like it.
+    #[inline]
+    fn expected_bytes(&self, entry: Entry<'_>) -> usize {
+        bytes_of(entry).saturating_mul(self.room as usize + 1).min(BYTES_EXPECTED_MAX)
+    }
+
     #[inline(always)]
     fn add_plain(&mut self, entry: Entry<'_>) -> Result<(), Halt> {
-        let bytes = 2 * size_of::<u32>() + entry.0.len() + entry.1.len();
+        let bytes = bytes_of(entry);
         if self.bytes.capacity() - self.bytes.len() < bytes {
-            self.bytes.reserve(bytes.saturating_mul(self.room as usize + 1).min(BYTES_EXPECTED_MAX));
+            self.bytes.reserve(self.expected_bytes(entry));
         }
         match self.call.columns {
             0 | KEEPS_SHORT_VALUES.. => push(entry, &[], &mut self.bytes),
@@ -144,6 +152,11 @@ impl<'a> Reply<'a> {
 /// The latest version of a row, if it is that of the snapshot too.
 fn unchanged(row: Option<ValueRef>, view: &ReadView) -> Result<ValueRef, Halt> {
     row.filter(|row| row.timestamp() <= view.snapshot).ok_or(Halt::Changed)
+}
+
+#[inline(always)]
+fn bytes_of(entry: Entry<'_>) -> usize {
+    2 * size_of::<u32>() + entry.0.len() + entry.1.len()
 }
 
 #[inline(always)]

@@ -10,7 +10,7 @@ use super::{Direction, Range, survey::Recorded};
 use crate::base::key::prefix_end;
 use crate::env::signal::Signal;
 use crate::storage::lsm::head::head_of;
-use std::{cell::RefCell, ops::Bound};
+use std::{cell::RefCell, collections::VecDeque, ops::Bound};
 
 /// The least active range of the older half makes room for a new one: most scans of small tables are no polls.
 const WATCHES_MAX: usize = 16;
@@ -58,6 +58,9 @@ struct Watch {
     forward: bool,
     near: Vec<u8>,
     far: Vec<u8>,
+    /// See [`rank_of`].
+    near_rank: u128,
+    far_rank: u128,
     /// Those that the last poll has read.
     rows: u64,
     activity: Activity,
@@ -71,7 +74,26 @@ struct Watch {
     lookaheads: u32,
 }
 
+/// The start of a key as a number that never falls along a scan. Every page looks for its watch, and these spare it most comparisons of keys.
+#[inline]
+fn rank_of(key: &[u8], forward: bool) -> u128 {
+    let start = u128::from(head_of(key, 0)) << 64 | u128::from(head_of(key, 8));
+    if forward { start } else { !start }
+}
+
 impl Watch {
+    #[inline]
+    fn set_near(&mut self, key: &[u8]) {
+        key.clone_into(&mut self.near);
+        self.near_rank = rank_of(key, self.forward);
+    }
+
+    #[inline]
+    fn set_far(&mut self, key: &[u8]) {
+        key.clone_into(&mut self.far);
+        self.far_rank = rank_of(key, self.forward);
+    }
+
     fn precedes(&self, one: &[u8], other: &[u8]) -> bool {
         if self.forward { one < other } else { other < one }
     }
@@ -101,7 +123,7 @@ impl Watch {
 #[derive(Default)]
 pub struct Watches {
     /// The last is the one that was polled last.
-    watches: RefCell<Vec<Watch>>,
+    watches: RefCell<VecDeque<Watch>>,
     wanted: Signal,
 }
 
@@ -114,9 +136,14 @@ impl Scan<'_> {
         without_partition(index_at(self.origin, self.forward()))
     }
 
-    fn place_in(&self, watches: &[Watch]) -> Option<usize> {
+    #[inline]
+    fn place_in(&self, watches: &VecDeque<Watch>) -> Option<usize> {
         let name = (self.index(), self.forward());
-        watches.iter().rposition(|it| (it.index, it.forward) == name && it.overlaps(self.origin, self.reached))
+        let (origin, reached) = (rank_of(self.origin, self.forward()), rank_of(self.reached, self.forward()));
+        watches.iter().rposition(|it| {
+            let may_overlap = origin <= it.far_rank && it.near_rank <= reached;
+            may_overlap && (it.index, it.forward) == name && it.overlaps(self.origin, self.reached)
+        })
     }
 }
 
@@ -125,15 +152,11 @@ impl Watches {
     pub(super) fn note_poll(&self, poll: &Scan<'_>, recorded: &Recorded) {
         let mut watches = self.watches.borrow_mut();
         let place = poll.place_in(&watches);
-        match place {
-            Some(place) => watches[place..].rotate_left(1),
-            None if watches.len() < WATCHES_MAX => watches.push(Watch::default()),
-            None => {
-                let evicted = (0..WATCHES_MAX / 2).min_by_key(|place| watches[*place].activity).unwrap_or(0);
-                watches[evicted..].rotate_left(1);
-            }
-        }
-        let (Some(watch), is_new) = (watches.last_mut(), place.is_none()) else { return };
+        let evicted = || (0..WATCHES_MAX / 2).min_by_key(|place| watches[*place].activity);
+        let taken = place.or_else(|| if watches.len() < WATCHES_MAX { None } else { evicted() });
+        let watch = taken.and_then(|place| watches.remove(place)).unwrap_or_default();
+        watches.push_back(watch);
+        let (Some(watch), is_new) = (watches.back_mut(), place.is_none()) else { return };
         if is_new {
             (watch.index, watch.forward) = (poll.index(), poll.forward());
             (watch.activity, watch.deletes, watch.is_blocked, watch.wants_more) = (Activity::None, 0, false, false);
@@ -142,11 +165,11 @@ impl Watches {
             watch.activity = watch.activity.max(Activity::DeadEntries);
         }
         if is_new || watch.precedes(poll.origin, &watch.near) {
-            set_bound(&mut watch.near, poll.origin, false);
+            watch.set_near(poll.origin);
         }
         let has_left = !is_new && watch.precedes(&watch.far, poll.reached);
         if is_new || has_left {
-            set_bound(&mut watch.far, poll.reached, false);
+            watch.set_far(poll.reached);
         }
         if recorded.entries > 0 && watch.deletes > 0 && !watch.precedes(poll.reached, &watch.deleted) {
             watch.deletes = 0;
@@ -156,7 +179,7 @@ impl Watches {
         if (recorded.are_first || recorded.entries >= entries_min) && poll.rows < ROWS_MAX {
             // Polls may move on over rows that stay. Those of other partitions keep their place in the range.
             if !watch.has_deletes() && head_of(&watch.near, 0) == head_of(poll.origin, 0) {
-                set_bound(&mut watch.near, poll.origin, false);
+                watch.set_near(poll.origin);
             }
             watch.wants_more = true;
             self.wanted.set();
@@ -169,7 +192,7 @@ impl Watches {
         if let Some(watch) = scan.place_in(&watches).map(|place| &mut watches[place])
             && (scan.rows >= ROWS_MAX || watch.precedes(&watch.far, scan.reached))
         {
-            set_bound(&mut watch.far, scan.reached, false);
+            watch.set_far(scan.reached);
         }
     }
 

@@ -11,6 +11,7 @@ mod gaps;
 mod golden;
 mod hints;
 mod long;
+mod lookaheads;
 mod memory;
 mod model;
 mod newest_many;
