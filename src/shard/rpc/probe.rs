@@ -53,10 +53,16 @@ pub fn entries(mut reply: &[u8]) -> impl Iterator<Item = Entry<'_>> {
     std::iter::from_fn(move || Some((next()?, next()?)))
 }
 
+/// The room that an entry takes in a reply.
+#[inline(always)]
+pub(crate) fn entry_bytes((key, value): Entry<'_>) -> usize {
+    2 * size_of::<u32>() + key.len() + value.len()
+}
+
 /// Adds an entry, whose value ends with `suffix`.
 #[inline(always)]
 pub fn push_entry((key, value): Entry<'_>, suffix: &[u8], reply: &mut Vec<u8>) {
-    reply.reserve(2 * size_of::<u32>() + key.len() + value.len() + suffix.len());
+    reply.reserve(entry_bytes((key, value)) + suffix.len());
     reply.extend_from_slice(&(key.len() as u32).to_le_bytes());
     reply.extend_from_slice(key);
     reply.extend_from_slice(&((value.len() + suffix.len()) as u32).to_le_bytes());

@@ -421,21 +421,11 @@ impl Transactions {
         state.buffered_bytes = state.buffered_bytes + open.buffer.bytes() - before - open.drop_load(&statements);
         let first_spilled = open.spilled.get(open.spilled.partition_point(|(by, _)| by < statements.start()));
         if first_spilled.is_some_and(|(by, _)| statements.contains(by)) {
-            let mut provisional = self.0.retained.retention.provisional.borrow_mut();
-            let undone = |(by, version): &(u32, Timestamp)| match statements.contains(by) {
-                true => {
-                    provisional.set(*version, Resolution::Aborted);
-                    // Else who leads next would take the whole transaction for one that nobody ends.
-                    self.0.retained.note_end(&[*version]);
-                    false
-                }
-                false => true,
-            };
-            open.spilled.retain(undone);
+            let undone = open.spilled.extract_if(.., |(by, _)| statements.contains(by)).map(|(_, version)| version);
+            self.resolve(&Vec::from_iter(undone), Resolution::Aborted);
             open.own = open.spilled.iter().map(|(_, version)| *version).collect();
             open.key_preserving.retain(|version| open.own.binary_search(version).is_ok());
             open.spills += 1;
-            self.0.lsm.note_decisions();
         }
         let over = |(_, wait): &(u64, Rc<Wait>)| wait.statement <= *statements.end();
         let (over, waits): (Vec<_>, Vec<_>) = mem::take(&mut open.waits).into_iter().partition(over);

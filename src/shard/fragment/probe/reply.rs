@@ -11,7 +11,7 @@ use crate::{
     },
     rpc::{
         calls::Probe,
-        probe::{Entry, HAS_ROW, KEEPS_SHORT_VALUES, LACKS_ROW, VERSIONS_BYTES, push_columns, push_entry},
+        probe::{Entry, HAS_ROW, KEEPS_SHORT_VALUES, LACKS_ROW, VERSIONS_BYTES, entry_bytes, push_columns, push_entry},
     },
     storage::lsm::ValueRef,
     txn::{Look, ReadView},
@@ -76,12 +76,12 @@ impl<'a> Reply<'a> {
     /// Those of this entry and of the rest up to the limit, if they are like it.
     #[inline]
     fn expected_bytes(&self, entry: Entry<'_>) -> usize {
-        bytes_of(entry).saturating_mul(self.room as usize + 1).min(BYTES_EXPECTED_MAX)
+        entry_bytes(entry).saturating_mul(self.room as usize + 1).min(BYTES_EXPECTED_MAX)
     }
 
     #[inline(always)]
     fn add_plain(&mut self, entry: Entry<'_>) -> Result<(), Halt> {
-        let bytes = bytes_of(entry);
+        let bytes = entry_bytes(entry);
         if self.bytes.capacity() - self.bytes.len() < bytes {
             self.bytes.reserve(self.expected_bytes(entry));
         }
@@ -152,11 +152,6 @@ impl<'a> Reply<'a> {
 /// The latest version of a row, if it is that of the snapshot too.
 fn unchanged(row: Option<ValueRef>, view: &ReadView) -> Result<ValueRef, Halt> {
     row.filter(|row| row.timestamp() <= view.snapshot).ok_or(Halt::Changed)
-}
-
-#[inline(always)]
-fn bytes_of(entry: Entry<'_>) -> usize {
-    2 * size_of::<u32>() + entry.0.len() + entry.1.len()
 }
 
 #[inline(always)]

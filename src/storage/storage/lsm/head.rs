@@ -45,6 +45,12 @@ pub fn head_of(key: &[u8], skip: usize) -> u64 {
     end.checked_shl(8 * (8 - rest.len() as u32)).unwrap_or(0)
 }
 
+/// The same with 16 bytes.
+#[inline]
+pub fn long_head_of(key: &[u8], skip: usize) -> u128 {
+    (u128::from(head_of(key, skip)) << 64) | u128::from(head_of(key, skip + 8))
+}
+
 /// How many of some items, which come in the order of their keys, are before a key. `order` compares an item's head with that of
 /// the key; where both are the same, `is_before` is asked for the item of that number.
 #[inline]

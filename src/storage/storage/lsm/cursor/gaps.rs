@@ -290,7 +290,9 @@ impl Gaps {
         let (indexes, bytes) = (self.indexes.borrow(), |it: &IndexGaps| it.gaps.iter().map(Gap::bytes).sum::<usize>());
         indexes.get(&index).is_some_and(|own| {
             own.gaps.len() >= CROWDED_GAPS
-                || bytes(own) >= CROWDED_BYTES && indexes.values().map(bytes).sum::<usize>() > BYTES_MAX / 2
+                || self.bytes.get() > BYTES_MAX / 2
+                    && bytes(own) >= CROWDED_BYTES
+                    && indexes.values().map(bytes).sum::<usize>() > BYTES_MAX / 2
         })
     }
 
@@ -408,6 +410,24 @@ impl Gaps {
         self.indexes.borrow_mut().entry(index).or_default().add(gap);
         self.filter.update(|filter| filter | bit_of(index));
         self.grow(most);
+    }
+
+    /// Adds the gaps that a scan has found, without the keys that were written while it was open.
+    ///
+    /// The known gaps are not cut again. They have had those writes, or come from a later scan that found the keys dead.
+    pub fn add_found<'a>(&self, found: impl Iterator<Item = Gap>, missed: impl Iterator<Item = &'a [u8]>) {
+        let mut missed = missed.peekable();
+        if missed.peek().is_none() {
+            return found.for_each(|gap| self.add(gap));
+        }
+        let mut own = IndexGaps::default();
+        found.for_each(|gap| own.add(gap));
+        for key in missed {
+            if let Some(at) = own.find(key) {
+                own.cut(at, key);
+            }
+        }
+        own.gaps.into_iter().for_each(|gap| self.add(gap));
     }
 
     /// A short scan has met entries in the gap that has this key. Tells whether the gap begins there and lacks a margin.

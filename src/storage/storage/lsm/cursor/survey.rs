@@ -1,7 +1,7 @@
 //! One cursor's dealings with `gaps`: it notes the runs of dead keys that the cursor passes, and finds the known ones.
 //!
 //! The runs become gaps when the cursor is dropped. The cursor may have missed what was written while it was open, so those keys are
-//! read from the memtable and cut out again. If the memtable does not have them all, the runs are discarded.
+//! read from the memtable and cut out of the runs. If the memtable does not have them all, the runs are discarded.
 
 use super::STEPS_PER_SEEK;
 use super::gaps::{Chain, Gap, Gaps, Moment, set_bound};
@@ -145,14 +145,15 @@ impl Runs {
         self.bounds.len() < BOUND_BYTES_MAX
     }
 
-    fn add_to(&self, gaps: &Gaps, reader: Moment) {
-        for run in &self.finished {
+    fn as_gaps(&self, reader: Moment) -> impl Iterator<Item = Gap> {
+        self.finished.iter().map(move |run| {
             let (start, end) = (&self.bounds[run.start.clone()], &self.bounds[run.end.clone()]);
-            gaps.add(Gap::new(start, end, Moment { snapshot: run.since, ..reader }, run.entries));
-        }
+            Gap::new(start, end, Moment { snapshot: run.since, ..reader }, run.entries)
+        })
     }
 
-    /// Extends the gaps back to the rows before them, so that the next scan can seek from those rows.
+    /// Extends the gaps back to the rows before them, so that the next scan can seek from those rows. These margins come from
+    /// new searches of the active memtable, so they miss no write.
     fn join_to_rows(&self, gaps: &Gaps, margins: &Margins<'_>) {
         let new = self.finished.iter().filter(|run| !run.is_leading).map(|run| &run.start);
         for start in new.chain(&self.met).map(|start| &self.bounds[start.clone()]) {
@@ -383,12 +384,11 @@ impl Survey {
             && is_traced
             && snapshot.active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none();
         if is_recorded {
-            runs.add_to(gaps, self.reader);
-            margin.into_iter().for_each(|margin| gaps.add(margin));
+            let missed = snapshot.active.since(self.opened_at).map(|written| written.key);
+            gaps.add_found(runs.as_gaps(self.reader).chain(margin), missed);
             if progress.takes_margins() {
                 runs.join_to_rows(gaps, &margins);
             }
-            snapshot.active.since(self.opened_at).for_each(|written| gaps.note_write(written.key));
         }
         if runs.clear() <= SPARE_BYTES_MAX {
             self.spare.give_back_dead_runs(runs);

@@ -9,7 +9,7 @@ use super::gaps::{PARTITION_BITS, index_at, set_bound, without_partition};
 use super::{Direction, Range, survey::Recorded};
 use crate::base::key::prefix_end;
 use crate::env::signal::Signal;
-use crate::storage::lsm::head::head_of;
+use crate::storage::lsm::head::{head_of, long_head_of};
 use std::{cell::RefCell, collections::VecDeque, ops::Bound};
 
 /// The least active range of the older half makes room for a new one: most scans of small tables are no polls.
@@ -77,7 +77,7 @@ struct Watch {
 /// The start of a key as a number that never falls along a scan. Every page looks for its watch, and these spare it most comparisons of keys.
 #[inline]
 fn rank_of(key: &[u8], forward: bool) -> u128 {
-    let start = u128::from(head_of(key, 0)) << 64 | u128::from(head_of(key, 8));
+    let start = long_head_of(key, 0);
     if forward { start } else { !start }
 }
 

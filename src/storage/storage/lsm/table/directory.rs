@@ -3,7 +3,7 @@
 //! It exists only in memory. A key whose head equals that of an index key is left to the index block.
 
 use super::format::Handle;
-use crate::storage::lsm::head::{common_bytes, compare_start, head_of};
+use crate::storage::lsm::head::{common_bytes, compare_start, long_head_of};
 use std::cell::Cell;
 
 /// The data blocks of one part of an SSTable.
@@ -27,11 +27,6 @@ impl Listed {
     pub fn handle(&self) -> Handle {
         Handle { offset: self.offset, len: self.len }
     }
-}
-
-#[inline]
-fn long_head_of(key: &[u8], skip: usize) -> u128 {
-    (u128::from(head_of(key, skip)) << 64) | u128::from(head_of(key, skip + 8))
 }
 
 impl Directory {

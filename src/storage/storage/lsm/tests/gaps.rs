@@ -136,6 +136,33 @@ fn a_poll_stays_cheap_when_newer_polls_have_overtaken_it() {
     }
 }
 
+/// The slow scan stands for a lookahead that opens during a purge, and ends after the first poll.
+#[test]
+fn a_scan_that_missed_writes_cuts_them_only_out_of_its_own_gaps() {
+    for (direction, is_polled) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, true), (direction, false)]) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            write_rows(&lsm, 1, 100..9000, Some(b"job"), 2);
+            [100..2000, 7000..9000].into_iter().for_each(|rows| write_rows(&lsm, 1, rows, None, 3));
+            let all = index_of(&row_key(1, 0));
+            let range = (Bound::Included(all.start), Bound::Excluded(all.end));
+            let mut slow = lsm.cursor(View::at(Timestamp(3)), range, direction);
+            assert!(slow.next().await.unwrap());
+            write_rows(&lsm, 1, 2000..7000, None, 4);
+            // In either direction, one lands in the margin of the slow scan and one in its run.
+            [50, 500, 8500, 9500].into_iter().for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 5));
+            if is_polled {
+                assert!(cost(&lsm, 5, direction).await.1 > 15_000);
+            }
+            drop(slow);
+            // The control: the slow scan alone knows nothing of the purge.
+            let (rows, steps) = cost(&lsm, 5, direction).await;
+            assert_eq!((rows, steps <= 5), (4, is_polled), "{direction:?}: {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
 /// The first row of a range, and the entries stepped over.
 pub async fn poll(lsm: &Lsm, at: u64, keys: Range<Vec<u8>>, direction: Direction) -> (Option<Vec<u8>>, u64) {
     let before = lsm.statistics().skipped_entries;
