@@ -17,6 +17,7 @@ mod lookahead;
 mod margin;
 mod sources;
 mod survey;
+mod trace;
 mod watches;
 
 pub use gaps::Gaps;
@@ -37,7 +38,6 @@ use super::value::ValueRef;
 use super::version::Snapshot;
 use crate::base::{key::PREFIX_BYTES, time::Timestamp};
 use crate::error::{Error, Result};
-use gaps::Moment;
 use sources::is_beyond;
 use std::ops::Bound;
 use std::rc::Rc;
@@ -134,8 +134,8 @@ impl Cursor {
         };
         let has_passed_newer =
             !snapshot.deleted.is_empty() && !snapshot.deleted.seen_in(&range, Timestamp::MAX).is_empty();
-        let reader = Moment { snapshot: view.snapshot, state: cleanup.gaps.state() };
-        let (mut survey, mut progress) = (Survey::new(reader, &snapshot.active, forward, spare), Progress::default());
+        let mut survey = Survey::new(view.snapshot, &cleanup.gaps.trace, &snapshot.active, forward, spare);
+        let mut progress = Progress::default();
         let near = if forward { &mut range.0 } else { &mut range.1 };
         let asked = survey.skip_first_gap(&cleanup.gaps, near, &mut progress);
         let merge = merge_of(&snapshot, &range, forward, reading, &survey.spare);

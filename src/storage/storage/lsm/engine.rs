@@ -169,7 +169,7 @@ impl Engine {
             let (horizon, later) = (self.options.retention.horizon.get(), self.options.retention.later.now());
             self.cleanup.gaps.note_new_sstables(&self.gone.borrow(), |key| horizon.max(later.of_key(key)));
         }
-        self.cleanup.gaps.note_new_state(!Rc::ptr_eq(&snapshot.active, &self.snapshot.borrow().active));
+        self.cleanup.gaps.trace.note_new_state(!Rc::ptr_eq(&snapshot.active, &self.snapshot.borrow().active));
         let snapshot = Rc::new(snapshot);
         let mut history = self.history.borrow_mut();
         history.push(Rc::downgrade(&snapshot));
@@ -351,7 +351,7 @@ impl Engine {
         }
         self.count_resident(&memtable);
         self.recent.note_bulk(&memtable);
-        self.cleanup.gaps.note_load(|first, last| memtable.touches(first, last));
+        self.cleanup.gaps.note_bulk(&memtable);
         self.push_sealed(&self.current(), memtable);
     }
 
@@ -512,7 +512,10 @@ impl Engine {
             self.at_rest.set(false);
             if flushed.is_empty() && !added.is_empty() {
                 // The rows of an ingested SSTable appear only now.
-                self.cleanup.gaps.note_load(|first, last| added.values().any(|it| it.meta.overlaps(first, last)));
+                let spans = added.values().map(|it| (it.meta.smallest(), it.meta.largest()));
+                self.cleanup
+                    .gaps
+                    .note_load(spans, |first, last| added.values().any(|it| it.meta.overlaps(first, last)));
             }
             let made = |(memtable, _): &mut (Rc<Memtable>, Imaging)| Rc::ptr_eq(memtable, flushed);
             for (_, imaging) in self.images.borrow_mut().extract_if(.., made) {

@@ -5,13 +5,15 @@
 //! Invariants: in a gap, no key is live at `since` or has a later or undecided version, so every write cuts its key out. The gaps of
 //! an index are ordered and disjoint. An index is named by the first eight bytes of its keys.
 
+use super::trace::Trace;
 use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::{common_bytes, head_of};
+use crate::storage::lsm::memtable::{MemoryCursor, Memtable};
 use crate::storage::lsm::retention::Gone;
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::{ops::Range, rc::Rc};
 
 /// The memory of one tree's gaps.
 const BYTES_MAX: usize = 256 << 10;
@@ -24,9 +26,9 @@ const CHAIN_MAX: usize = 12;
 const SPLITS_MAX: u32 = 256;
 /// After so many writes without a scan that meets them, the gaps of an index are forgotten in the written partitions.
 const WRITES_MAX: u64 = 1 << 16;
-/// So many are enough, if the next scan then repeats at most `STEPS_PER_WRITE` steps for each.
+/// So many are enough, if the next scan then repeats at most `FORGOTTEN_ENTRIES` steps.
 const WRITES_MIN: u64 = 1 << 12;
-const STEPS_PER_WRITE: u64 = 32;
+const FORGOTTEN_ENTRIES: u64 = 32;
 /// The assumed entries of the narrow side of a split.
 const NARROW_ENTRIES: u64 = 4;
 /// A tree counts as idle after so many scans over gaps without a write.
@@ -61,6 +63,8 @@ pub struct Chain<'a> {
     pub near: &'a [u8],
     pub far: &'a [u8],
     pub entries: u64,
+    /// The first snapshot that all of them serve.
+    pub since: Timestamp,
     /// One of its gaps is known to save steps, so a seek past it is no waste.
     pub is_met: bool,
 }
@@ -68,6 +72,10 @@ pub struct Chain<'a> {
 impl Gap {
     pub fn new(start: &[u8], end: &[u8], since: Moment, entries: u64) -> Gap {
         Gap { start: start.to_vec(), end: end.to_vec(), since, entries, age: 0, is_met: false }
+    }
+
+    pub fn start(&self) -> &[u8] {
+        &self.start
     }
 
     fn is_margin(&self) -> bool {
@@ -189,15 +197,16 @@ impl IndexGaps {
             return None;
         }
         self.writes = 0;
-        let (mut last, mut entries, mut is_met) = (first, 0_u64, false);
+        let (mut last, mut entries, mut since, mut is_met) = (first, 0_u64, Timestamp::MIN, false);
         loop {
             self.gaps[last].age = 0;
             entries = entries.saturating_add(self.gaps[last].entries);
+            since = since.max(self.gaps[last].since.snapshot);
             is_met |= self.gaps[last].is_met;
             let next = if forward { last + 1 } else { last.wrapping_sub(1) };
             if !self.is_adjacent(last.max(next)) || !self.gaps[next].serves(reader) {
                 let (near, far) = (self.gaps[first].bounds(forward).0, self.gaps[last].bounds(forward).1);
-                return Some(Chain { near, far, entries, is_met });
+                return Some(Chain { near, far, entries, since, is_met });
             }
             last = next;
         }
@@ -259,10 +268,7 @@ pub struct Gaps {
     filter: Cell<u64>,
     /// At least their memory: it is only counted exactly when it passes the bound.
     bytes: Cell<usize>,
-    /// Numbers the tree's states.
-    state: Cell<u64>,
-    /// The first state since which all new versions are in the active memtable.
-    traced_state: Cell<u64>,
+    pub trace: Trace,
     idle_scans: Cell<u32>,
     /// The writes that have passed the filter.
     writes: Cell<u64>,
@@ -302,19 +308,6 @@ impl Gaps {
         !self.is_empty() && self.filter.get() & bit_of(head_of(key, 0)) != 0
     }
 
-    /// The number of the tree's current state.
-    pub fn state(&self) -> u64 {
-        self.state.get()
-    }
-
-    /// The tree has other memtables or SSTables now.
-    pub fn note_new_state(&self, has_new_memtable: bool) {
-        self.state.update(|state| state + 1);
-        if has_new_memtable {
-            self.traced_state.set(self.state.get());
-        }
-    }
-
     /// A flush or a compaction may have removed the entries up to the horizon, and those of dropped tables.
     pub fn note_new_sstables(&self, gone: &Gone, horizon_of: impl Fn(&[u8]) -> Timestamp) {
         self.retain(|gap| {
@@ -323,15 +316,24 @@ impl Gaps {
         });
     }
 
-    /// Whether the active memtable of that state has all versions that were added since.
-    pub fn is_traced(&self, state: u64) -> bool {
-        state >= self.traced_state.get()
+    /// The next state gains versions that bypass the active memtable. They lie between the pairs of keys in `spans`, and `touches`
+    /// tells whether any may lie between two other keys.
+    pub fn note_load<'a>(
+        &self,
+        spans: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
+        touches: impl Fn(&[u8], &[u8]) -> bool,
+    ) {
+        self.trace.note_load(spans);
+        self.retain(|gap| !touches(&gap.start, &gap.end));
     }
 
-    /// The next state gains versions that bypass the active memtable. `touches` tells whether any may lie between two keys.
-    pub fn note_load(&self, touches: impl Fn(&[u8], &[u8]) -> bool) {
-        self.traced_state.set(self.state.get() + 1);
-        self.retain(|gap| !touches(&gap.start, &gap.end));
+    /// The same for the versions of a loaded memtable.
+    pub fn note_bulk(&self, memtable: &Rc<Memtable>) {
+        let [mut first, mut last] = [(); 2].map(|()| MemoryCursor::new(memtable.clone()));
+        first.seek(&[], Timestamp::MAX);
+        last.seek_before(None);
+        let span = first.entry().zip(last.entry()).map(|(first, last)| (first.key, last.key));
+        self.note_load(span, |first, last| memtable.touches(first, last));
     }
 
     /// Extends a range over the adjacent gaps in which its ends lie.
@@ -362,6 +364,7 @@ impl Gaps {
     /// A version of a key is written.
     #[inline]
     pub fn note_write(&self, key: &[u8]) {
+        self.trace.note_write(key);
         if self.may_have(key) {
             self.cut(key);
         }
@@ -394,7 +397,7 @@ impl Gaps {
             *entries = index.gaps.iter().map(|gap| gap.entries).fold(*entries, u64::saturating_add);
         }
         sums.retain(|_, &mut (writes, entries)| {
-            writes >= WRITES_MAX || writes >= WRITES_MIN && entries <= writes * STEPS_PER_WRITE
+            writes >= WRITES_MAX || writes >= WRITES_MIN && entries <= FORGOTTEN_ENTRIES
         });
         if !sums.is_empty() {
             self.indexes
@@ -540,7 +543,7 @@ mod tests {
         }
         gaps.retain(|_| true);
         assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.bytes.get()));
-        (0..=WRITES_MAX).for_each(|_| gaps.note_write(&key(7)));
+        (0..WRITES_MAX + WRITES_MIN).for_each(|_| gaps.note_write(&key(7)));
         assert!(!gaps.may_have(&key(1)));
     }
 
@@ -572,10 +575,10 @@ mod tests {
     #[test]
     fn writes_over_many_partitions_drop_only_small_gaps_that_no_scan_meets() {
         let now = Moment { snapshot: Timestamp(1), state: 0 };
-        let key = |partition: u64, number: u64| [(partition % 128).to_be_bytes(), number.to_be_bytes()].concat();
-        for (entries, is_polled, stay) in [(10, false, false), (10, true, true), (100_000, false, true)] {
+        let key = |partition: u64, number: u64| [(partition % 16).to_be_bytes(), number.to_be_bytes()].concat();
+        for (entries, is_polled, stay) in [(2, false, false), (2, true, true), (10, false, true)] {
             let gaps = Gaps::default();
-            (0..128).for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries)));
+            (0..16).for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries)));
             for write in 0..2 * WRITES_MIN {
                 gaps.note_write(&key(write, 7));
                 assert!(!is_polled || gaps.follow(&key(write, 1), now, true, |_| ()));

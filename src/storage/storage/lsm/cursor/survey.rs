@@ -1,12 +1,13 @@
 //! One cursor's dealings with `gaps`: it notes the runs of dead keys that the cursor passes, and finds the known ones.
 //!
 //! The runs become gaps when the cursor is dropped. The cursor may have missed what was written while it was open, so those keys are
-//! read from the memtable and cut out of the runs. If the memtable does not have them all, the runs are discarded.
+//! read from the memtable and cut out of the runs. If the memtable does not have them all, the runs are discarded, unless `trace` shows
+//! that their tables were not written.
 
 use super::STEPS_PER_SEEK;
 use super::gaps::{Chain, Gap, Gaps, Moment, set_bound};
 use super::margin::{Margins, bound_of};
-use super::sources::is_beyond;
+use super::{sources::is_beyond, trace::Trace};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::{arena::Mark, head::head_of, memtable::Memtable, spare::Spare, version::Snapshot};
 use std::ops::{Bound, Range};
@@ -24,8 +25,11 @@ const LOOKUP_ENTRIES: u64 = 8;
 const NEW_ENTRIES_MIN: u64 = 4;
 /// An index with fewer gaps takes even those that save a single step.
 const FEW_GAPS: usize = 128;
-/// The bounds of one scan's runs. A later scan notes the rest.
+/// From so many bytes of bounds on, a run goes on through the gaps that it meets. A later scan notes the other runs.
 const BOUND_BYTES_MAX: usize = 32 << 10;
+/// Among its first rows a scan has more room, so that one poll records all runs of a short queue with long keys.
+const POLL_BOUND_BYTES_MAX: usize = 96 << 10;
+const POLL_ROWS: u64 = 128;
 /// So many concurrent writes are cut out, and four more for each entry of the runs.
 const REPLAYED_WRITES: usize = 64;
 /// Larger buffers are not reused.
@@ -51,6 +55,8 @@ pub struct Recorded {
     pub entries: u64,
     /// Their index had no gaps.
     pub are_first: bool,
+    /// The entries of the runs that it had to discard, because it missed writes.
+    pub discarded: u64,
 }
 
 /// What a forward scan knows of the next gap in its range.
@@ -83,6 +89,8 @@ struct Run {
     end: Range<usize>,
     since: Timestamp,
     entries: u64,
+    /// The estimated entries of the gaps within it.
+    spanned: u64,
     /// It lies before the first row. A poll meets such a run on every core, so even a short one counts.
     is_leading: bool,
 }
@@ -97,6 +105,8 @@ pub struct Runs {
     far: Vec<u8>,
     has_keys: bool,
     follows_gap: bool,
+    /// The estimated entries of the gaps within it, if there are any. Without keys, `far` is the bound of the last.
+    spanned: Option<u64>,
     since: Timestamp,
     skipped_before: u64,
     /// No entry lies between the cursor's origin and the current run.
@@ -119,7 +129,7 @@ fn push_bound(bounds: &mut Vec<u8>, bound: &[u8]) -> Range<usize> {
 
 impl Runs {
     fn begin(&mut self, skipped: u64, follows_gap: bool, is_at_origin: bool) {
-        self.is_at_origin = is_at_origin;
+        (self.is_at_origin, self.spanned) = (is_at_origin, None);
         (self.has_keys, self.follows_gap, self.since, self.skipped_before) =
             (false, follows_gap, Timestamp::MIN, skipped);
     }
@@ -132,13 +142,28 @@ impl Runs {
         let is_leading = progress.found == 0;
         let saves_steps = entries > 1 || is_leading || self.follows_gap || meets_gap;
         let is_wanted = entries >= LONG_RUN_ENTRIES || progress.is_short() && saves_steps;
-        if is_wanted && start < end && self.has_room() {
+        let has_room = self.has_room() || progress.found <= POLL_ROWS && self.bounds.len() < POLL_BOUND_BYTES_MAX;
+        if is_wanted && start < end && has_room {
             let [start, end] = [start, end].map(|bound| push_bound(&mut self.bounds, bound));
-            self.finished.push(Run { start, end, since: self.since, entries, is_leading });
+            let spanned = self.spanned.unwrap_or(0);
+            self.finished.push(Run { start, end, since: self.since, entries, spanned, is_leading });
             if self.is_at_origin {
                 self.first = Some(self.near.clone());
             }
         }
+    }
+
+    /// Extends the current run over the gaps that it has met.
+    fn span(&mut self, chain: &Chain<'_>) {
+        set_bound(&mut self.far, chain.far, false);
+        self.spanned = Some(self.spanned.unwrap_or(0).saturating_add(chain.entries));
+        (self.has_keys, self.since) = (false, self.since.max(chain.since));
+    }
+
+    /// A key of each gap and margin that the scan may add, except the margin at its origin.
+    fn starts(&self) -> impl Iterator<Item = &[u8]> {
+        let others = self.met.iter().chain(self.versioned.iter().map(|(key, _)| key));
+        self.finished.iter().map(|run| &run.start).chain(others).map(|start| &self.bounds[start.clone()])
     }
 
     fn has_room(&self) -> bool {
@@ -148,12 +173,12 @@ impl Runs {
     fn as_gaps(&self, reader: Moment) -> impl Iterator<Item = Gap> {
         self.finished.iter().map(move |run| {
             let (start, end) = (&self.bounds[run.start.clone()], &self.bounds[run.end.clone()]);
-            Gap::new(start, end, Moment { snapshot: run.since, ..reader }, run.entries)
+            Gap::new(start, end, Moment { snapshot: run.since, ..reader }, run.entries.saturating_add(run.spanned))
         })
     }
 
     /// Extends the gaps back to the rows before them, so that the next scan can seek from those rows. These margins come from
-    /// new searches of the active memtable, so they miss no write.
+    /// new searches, which see the writes to the active memtable.
     fn join_to_rows(&self, gaps: &Gaps, margins: &Margins<'_>) {
         let new = self.finished.iter().filter(|run| !run.is_leading).map(|run| &run.start);
         for start in new.chain(&self.met).map(|start| &self.bounds[start.clone()]) {
@@ -186,6 +211,8 @@ pub struct Survey {
     reader: Moment,
     /// The end of the active memtable when the cursor was opened.
     opened_at: Mark,
+    /// The number of the last write before that.
+    last_write: u64,
     forward: bool,
     is_in_run: bool,
     /// The cursor has met no entry and no gap yet.
@@ -197,9 +224,20 @@ pub struct Survey {
 
 impl Survey {
     #[inline]
-    pub fn new(reader: Moment, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
+    pub fn new(snapshot: Timestamp, trace: &Trace, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
+        let (reader, last_write) = (Moment { snapshot, state: trace.state() }, trace.last_write());
         let (opened_at, next_gap) = (active.end(), NextGap::None);
-        Survey { reader, opened_at, forward, is_in_run: false, is_at_origin: true, next_gap, runs: None, spare }
+        Survey {
+            reader,
+            opened_at,
+            last_write,
+            forward,
+            is_in_run: false,
+            is_at_origin: true,
+            next_gap,
+            runs: None,
+            spare,
+        }
     }
 
     /// If a new cursor's origin lies in a gap, moves it behind the gap and returns what it was.
@@ -253,9 +291,9 @@ impl Survey {
     #[inline(never)]
     fn end_run(&mut self, progress: Progress, is_last_dead: impl FnOnce(&[u8]) -> bool) {
         if std::mem::take(&mut self.is_in_run)
-            && let Some(runs) = self.runs.as_mut().filter(|runs| runs.has_keys)
+            && let Some(runs) = self.runs.as_mut().filter(|runs| runs.has_keys || runs.spanned.is_some())
         {
-            if self.forward && is_last_dead(&runs.far) {
+            if self.forward && runs.has_keys && is_last_dead(&runs.far) {
                 runs.far.push(0);
             }
             runs.finish(self.forward, progress, false);
@@ -275,12 +313,17 @@ impl Survey {
             return false;
         }
         self.stop_at_other_index(key, *progress);
-        gaps.follow(key, self.reader, self.forward, |Chain { near, far, entries, is_met }| {
+        gaps.follow(key, self.reader, self.forward, |chain| {
+            let Chain { near, far, entries, is_met, .. } = chain;
+            progress.saved = progress.saved.saturating_add(entries);
             let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
             if !is_met && progress.takes_margins() && runs.has_room() {
                 runs.met.push(push_bound(&mut runs.bounds, near.min(far)));
             }
             self.next_gap = NextGap::Unknown;
+            if self.is_in_run && !runs.has_room() {
+                return runs.span(&chain);
+            }
             if std::mem::replace(&mut self.is_in_run, true) {
                 set_bound(&mut runs.far, near, false);
                 runs.finish(self.forward, *progress, true);
@@ -289,7 +332,6 @@ impl Survey {
             }
             set_bound(&mut runs.near, far, false);
             runs.begin(progress.skipped + 1, true, false);
-            progress.saved = progress.saved.saturating_add(entries);
         })
     }
 
@@ -348,7 +390,7 @@ impl Survey {
 
     /// The far bound of the gap that was just entered.
     pub fn target(&self) -> &[u8] {
-        self.runs.as_ref().map_or(&[], |runs| runs.near.as_slice())
+        self.runs.as_ref().map_or(&[], |runs| if runs.spanned.is_some() { &runs.far } else { &runs.near })
     }
 
     /// Whether the cursor has met any dead key or gap.
@@ -375,24 +417,43 @@ impl Survey {
         let known = (progress.saved == 0 && entries > 0).then(|| gaps.count_in(head_of(&runs.near, 0)));
         // Scans at random places would fill an index with small gaps that no scan meets again.
         let takes_small = known.is_none_or(|known| known < FEW_GAPS);
-        let is_traced = gaps.is_traced(self.reader.state);
-        let first = runs.first.take().filter(|_| is_traced && takes_small && progress.is_short());
+        let first = runs.first.take().filter(|_| takes_small && progress.is_short());
         let margins = Margins { snapshot, state: self.reader.state, spare: &self.spare };
         let margin = first.and_then(|first| margins.at_origin(origin, &first, self.forward));
         let has_margins = margin.is_some() || progress.takes_margins() && runs.met.len() + runs.versioned.len() > 0;
-        let is_recorded = (entries >= NEW_ENTRIES_MIN || takes_small && (entries > 0 || has_margins))
-            && is_traced
-            && snapshot.active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none();
-        if is_recorded {
-            let missed = snapshot.active.since(self.opened_at).map(|written| written.key);
-            gaps.add_found(runs.as_gaps(self.reader).chain(margin), missed);
-            if progress.takes_margins() {
-                runs.join_to_rows(gaps, &margins);
+        let mut recorded = Recorded::default();
+        if entries >= NEW_ENTRIES_MIN || takes_small && (entries > 0 || has_margins) {
+            let starts = runs.starts().chain(margin.as_ref().map(Gap::start));
+            if let Some(first) = self.first_missed(&gaps.trace, &snapshot.active, starts, entries) {
+                let missed = snapshot.active.since(first).map(|written| written.key);
+                gaps.add_found(runs.as_gaps(self.reader).chain(margin), missed);
+                if progress.takes_margins() {
+                    runs.join_to_rows(gaps, &margins);
+                }
+                (recorded.entries, recorded.are_first) = (entries, known == Some(0));
+            } else {
+                recorded.discarded = entries;
             }
         }
         if runs.clear() <= SPARE_BYTES_MAX {
             self.spare.give_back_dead_runs(runs);
         }
-        if is_recorded { Recorded { entries, are_first: known == Some(0) } } else { Recorded::default() }
+        recorded
+    }
+
+    /// Where the writes begin that the cursor may have missed in the tables of `starts`. `None` if the memtable does not have them
+    /// all, or if they are too many for runs with so many entries.
+    fn first_missed<'a>(
+        &self,
+        trace: &Trace,
+        active: &Memtable,
+        mut starts: impl Iterator<Item = &'a [u8]>,
+        entries: u64,
+    ) -> Option<Mark> {
+        if !starts.any(|start| trace.may_be_written(start, self.last_write)) {
+            return Some(active.end());
+        }
+        let are_few = || active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none();
+        (trace.is_traced(self.reader.state) && are_few()).then_some(self.opened_at)
     }
 }

@@ -163,6 +163,89 @@ fn a_scan_that_missed_writes_cuts_them_only_out_of_its_own_gaps() {
     }
 }
 
+#[test]
+fn writes_flushes_and_loads_of_other_tables_do_not_cost_a_slow_scan_its_gaps() {
+    // The control: the same in its own table.
+    for (table, way) in [1, 2].into_iter().flat_map(|table| ["writes", "flush", "load"].map(|way| (table, way))) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            write_rows(&lsm, 1, 0..501, Some(b"job"), 2);
+            write_rows(&lsm, 1, 0..500, None, 3);
+            let all = index_of(&row_key(1, 0));
+            let range = (Bound::Included(all.start), Bound::Excluded(all.end));
+            let mut slow = lsm.cursor(View::at(Timestamp(3)), range, Direction::Forward);
+            assert!(slow.next().await.unwrap());
+            match way {
+                "writes" => (4..5000).for_each(|at| write_rows(&lsm, table, 7..8, Some(b"job"), at)),
+                "flush" => {
+                    lsm.flush().await.unwrap();
+                    write_rows(&lsm, table, 7..8, Some(b"job"), 4);
+                }
+                _ => {
+                    let (mut bulk, mut pack) = (Bulk::new(Timestamp(4)), Pack::default());
+                    pack.push(&row_key(table, 7), Some(b"job"), false, 0);
+                    bulk.take(pack).unwrap();
+                    assert!(bulk.sort(&env).await.is_none());
+                    bulk.arrange(&env).await;
+                    drop(lsm.install(bulk));
+                }
+            }
+            drop(slow);
+            let (rows, steps) = cost(&lsm, 5000, Direction::Forward).await;
+            assert_eq!((rows, steps <= 2), if table == 1 { (2, false) } else { (1, true) }, "{way}: {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// New jobs with random keys split the gap of the earlier ones, so a purge leaves hundreds of runs between gaps.
+#[test]
+fn one_poll_records_a_purge_among_many_gaps_whatever_the_keys() {
+    // The gaps may also be newer than the purge, and a run that spans them must not serve an older snapshot.
+    let cases = [(0, 3, 4), (60, 3, 4), (250, 3, 4), (250, 4, 3)];
+    for (direction, (padding, gaps_at, purge_at)) in DIRECTIONS.into_iter().flat_map(|it| cases.map(|case| (it, case)))
+    {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            let key = |row: u64| [row_key(1, row), vec![1; padding]].concat();
+            let write = |rows: &mut dyn Iterator<Item = u64>, value: Option<&[u8]>, at: u64| {
+                rows.for_each(|row| lsm.apply([(&key(row)[..], value)], Timestamp(at), LogPosition(at)));
+            };
+            write(&mut (0..10_000), Some(b"job"), 2);
+            write(&mut (0..10_000).filter(|row| row % 10 > 0), None, gaps_at);
+            for _ in 0..3 {
+                assert_eq!(cost(&lsm, 4, direction).await.0, 1000);
+            }
+            write(&mut (0..10_000).filter(|row| row % 10 == 0 && row % 200 > 0), None, purge_at);
+            assert!(cost(&lsm, 4, direction).await.1 > 2000, "the control");
+            let (rows, steps) = cost(&lsm, 4, direction).await;
+            assert!(rows == 50 && steps <= 100, "{direction:?}, keys of {padding} more bytes: {steps} steps");
+            for row in (10..10_000).step_by(200) {
+                let (job, _) = poll(&lsm, 3, key(row)..key(row + 10), Direction::Forward).await;
+                assert_eq!(job, Some(key(row + u64::from(purge_at == 3))));
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_gap_outlasts_thousands_of_writes_between_two_polls() {
+    // The control: after so many, the upkeep has cost more than another scan does.
+    for (writes, stays) in [(20_000, true), (70_000, false)] {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            write_rows(&lsm, 1, 0..101, Some(b"job"), 2);
+            write_rows(&lsm, 1, 0..100, None, 3);
+            assert_eq!(poll(&lsm, 3, index_of(&row_key(1, 0)), Direction::Forward).await.1, 200);
+            write_rows(&lsm, 1, 1000..1000 + writes, Some(b"job"), 4);
+            let (job, steps) = poll(&lsm, 4, index_of(&row_key(1, 0)), Direction::Forward).await;
+            assert_eq!((job, steps == 0), (Some(row_key(1, 100)), stays), "{writes} writes: {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
 /// The first row of a range, and the entries stepped over.
 pub async fn poll(lsm: &Lsm, at: u64, keys: Range<Vec<u8>>, direction: Direction) -> (Option<Vec<u8>>, u64) {
     let before = lsm.statistics().skipped_entries;
@@ -241,6 +324,8 @@ struct Model {
     lsm: Lsm,
     random: Random,
     keys: u64,
+    /// Long keys make a scan run out of room for its runs.
+    padding: usize,
     now: u64,
     /// The committed rows at the last few times.
     states: VecDeque<(u64, Rows)>,
@@ -252,12 +337,12 @@ struct Model {
     keeps_gaps: bool,
 }
 
-/// Every other key is the first possible one after its neighbour, and the keys belong to several indexes.
-fn key(row: u64) -> Vec<u8> {
-    [row_key(1 + row as u32 / 70, row / 2), vec![0; row as usize % 2]].concat()
-}
-
 impl Model {
+    /// Every other key is the first possible one after its neighbour, and the keys belong to several indexes.
+    fn key(&self, row: u64) -> Vec<u8> {
+        [row_key(1 + row as u32 / 70, row / 2), vec![0; self.padding + row as usize % 2]].concat()
+    }
+
     fn tick(&mut self) -> Timestamp {
         self.now += 1;
         Timestamp(self.now)
@@ -276,7 +361,7 @@ impl Model {
     }
 
     fn apply(&self, writes: &Rows, at: Timestamp) {
-        let keys = Vec::from_iter(writes.keys().map(|row| key(*row)));
+        let keys = Vec::from_iter(writes.keys().map(|row| self.key(*row)));
         let writes = keys.iter().map(Vec::as_slice).zip(writes.values().map(Option::as_deref));
         match self.keeps_gaps {
             true => writes.for_each(|(key, value)| self.lsm.engine().current().active.insert(key, at, value)),
@@ -308,7 +393,7 @@ impl Model {
             None => self.resolve(at, Resolution::Open),
         }
         let (writes, mut bulk, mut pack) = (self.writes(), Bulk::new(at), Pack::default());
-        writes.iter().for_each(|(row, value)| pack.push(&key(*row), value.as_deref(), false, *row));
+        writes.iter().for_each(|(row, value)| pack.push(&self.key(*row), value.as_deref(), false, *row));
         bulk.take(pack).unwrap();
         assert!(bulk.sort(env).await.is_none());
         bulk.arrange(env).await;
@@ -339,7 +424,7 @@ impl Model {
 
     fn delete_range(&mut self) {
         let (at, rows) = (self.tick(), self.rows(30));
-        let range = DeletedRange { start: key(rows.start).into(), end: key(rows.end).into(), at };
+        let range = DeletedRange { start: self.key(rows.start).into(), end: self.key(rows.end).into(), at };
         self.lsm.delete_range(Rc::new(range), [], LogPosition(at.0));
         self.commit(rows.map(|row| (row, None)).collect());
     }
@@ -353,13 +438,17 @@ impl Model {
 
     fn begin_scan_of(&mut self, view: View, rows: &Rows) {
         let some = if self.random.one_in(3) { 0..2 * self.keys } else { self.rows(self.keys) };
-        let keys = if self.random.one_in(3) { index_of(&key(some.start)) } else { key(some.start)..key(some.end) };
+        let keys = if self.random.one_in(3) {
+            index_of(&self.key(some.start))
+        } else {
+            self.key(some.start)..self.key(some.end)
+        };
         let range = match self.random.one_in(4) {
             true => (Bound::Excluded(keys.start), Bound::Included(keys.end)),
             false => (Bound::Included(keys.start), Bound::Excluded(keys.end)),
         };
         let direction = DIRECTIONS[self.random.below(2) as usize];
-        let within = rows.iter().filter(|(row, _)| range.contains(&key(**row)));
+        let within = rows.iter().filter(|(row, _)| range.contains(&self.key(**row)));
         let mut owed = Vec::from_iter(within.filter_map(|(_, value)| value.clone()));
         if direction == Direction::Backward {
             owed.reverse();
@@ -421,24 +510,26 @@ async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
     let lsm = open(env, &Options { memtable_bytes: 256 << 10, ..tiny(Path::new("/lsm"), Rc::default(), seed) }).await;
     // With many keys, scans become long ones.
     let (keys, states) = (if seed.is_multiple_of(8) { 600 } else { 100 }, VecDeque::from([(1, Rows::new())]));
+    let (padding, is_long) = (if seed > 100 { 4000 } else { 0 }, !(9..=100).contains(&seed));
     let mut model =
-        Model { lsm, random: Random(seed), keys, now: 2, states, open: None, scans: Vec::new(), keeps_gaps };
+        Model { lsm, random: Random(seed), keys, padding, now: 2, states, open: None, scans: Vec::new(), keeps_gaps };
     // Margins need keys that have no entry at all.
-    let rows = (0..keys).filter(|row| seed <= 8 || row % 20 == 9).map(|row| (row, Some(key(row)))).collect();
+    let rows =
+        (0..keys).filter(|row| is_long || row % 20 == 9).map(|row| (row, Some(row.to_string().into_bytes()))).collect();
     model.apply(&rows, Timestamp(2));
     model.commit(rows);
     let mut agrees = true;
-    for _ in 0..if seed <= 8 { 1000 } else { 100 } {
+    for _ in 0..if is_long { 1000 } else { 100 } {
         agrees = agrees && model.step(env).await;
     }
-    assert!(seed > 8 || keeps_gaps || !agrees || model.lsm.statistics().lookahead_entries > 0);
+    assert!(!is_long || keeps_gaps || !agrees || model.lsm.statistics().lookahead_entries > 0);
     model.lsm.close().await.unwrap();
     agrees
 }
 
 #[test]
 fn scans_beside_writes_loads_and_compactions_give_the_rows_of_their_snapshots() {
-    for seed in 1..=100 {
+    for seed in 1..=103 {
         simulated(|env| async move { assert!(agrees_with_model(&env, seed, false).await, "seed {seed}") });
     }
 }

@@ -1,0 +1,102 @@
+//! Tells a scan which writes it may have missed while it was open.
+//!
+//! Mostly none went to the tables that it has read. Otherwise they are in the active memtable of its state, unless the tree has
+//! switched memtables or taken a load since.
+
+use crate::storage::lsm::head::head_of;
+use std::cell::Cell;
+
+/// Storages are numbered serially, so few that are in use share a slot.
+const SLOTS: usize = 256;
+
+/// The states and the last writes of one tree.
+pub struct Trace {
+    /// Numbers the tree's states.
+    state: Cell<u64>,
+    /// The first state since which all new versions are in the active memtable.
+    traced_state: Cell<u64>,
+    /// Numbers the writes and loads.
+    writes: Cell<u64>,
+    /// The number of the last one to each storage.
+    last_writes: Box<[Cell<u64>; SLOTS]>,
+}
+
+#[inline]
+fn storage_of(key: &[u8]) -> usize {
+    (head_of(key, 0) >> u32::BITS) as usize
+}
+
+impl Default for Trace {
+    fn default() -> Trace {
+        let last_writes = Box::new(std::array::from_fn(|_| Cell::new(0)));
+        Trace { state: Cell::new(0), traced_state: Cell::new(0), writes: Cell::new(0), last_writes }
+    }
+}
+
+impl Trace {
+    /// The number of the tree's current state.
+    #[inline]
+    pub fn state(&self) -> u64 {
+        self.state.get()
+    }
+
+    /// The number of the last write.
+    #[inline]
+    pub fn last_write(&self) -> u64 {
+        self.writes.get()
+    }
+
+    /// Whether the active memtable of that state has all versions that were added since.
+    pub fn is_traced(&self, state: u64) -> bool {
+        state >= self.traced_state.get()
+    }
+
+    /// False if the storage of this key has gained no version after the write of that number.
+    pub fn may_be_written(&self, key: &[u8], after: u64) -> bool {
+        self.last_writes[storage_of(key) % SLOTS].get() > after
+    }
+
+    /// The tree has other memtables or SSTables now.
+    pub fn note_new_state(&self, has_new_memtable: bool) {
+        self.state.update(|state| state + 1);
+        if has_new_memtable {
+            self.traced_state.set(self.state.get());
+        }
+    }
+
+    #[inline]
+    pub(super) fn note_write(&self, key: &[u8]) {
+        self.note_storage(storage_of(key));
+    }
+
+    /// The next state gains versions between these pairs of keys, which bypass the active memtable.
+    pub(super) fn note_load<'a>(&self, spans: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) {
+        self.traced_state.set(self.state.get() + 1);
+        for (first, last) in spans {
+            (storage_of(first)..=storage_of(last)).take(SLOTS).for_each(|storage| self.note_storage(storage));
+        }
+    }
+
+    #[inline]
+    fn note_storage(&self, storage: usize) {
+        self.writes.update(|writes| writes + 1);
+        self.last_writes[storage % SLOTS].set(self.writes.get());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::lsm::tests::row_key;
+
+    #[test]
+    fn a_load_counts_as_a_write_to_every_storage_that_it_spans() {
+        for (first, last, written) in [(3, 3, vec![3]), (2, 4, vec![2, 3, 4]), (5, 1 << 31, Vec::from_iter(1..=6))] {
+            let trace = Trace::default();
+            trace.note_write(&row_key(1, 0));
+            let before = trace.last_write();
+            trace.note_load([(&row_key(first, 0)[..], &row_key(last, 0)[..])]);
+            assert_eq!(Vec::from_iter((1..=6).filter(|it| trace.may_be_written(&row_key(*it, 9), before))), written);
+        }
+    }
+}
