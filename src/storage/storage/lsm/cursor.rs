@@ -540,7 +540,7 @@ impl Cursor {
         // A queue has no dead entries until its first jobs are done.
         let is_poll =
             |origin: &[u8]| has_findings || progress.found > 0 && (self.is_page || origin.len() <= EDGE_BYTES_MAX);
-        if key_of(&self.origin).is_some_and(is_poll) && progress.is_short() {
+        if key_of(&self.origin).is_some_and(is_poll) && (progress.is_short() || recorded.is_discarded) {
             self.cleanup.watches.note_poll(&self.scan(), &recorded);
         }
         let mut dead = progress.skipped + progress.jumps;

@@ -1,8 +1,8 @@
 //! One cursor's dealings with `gaps`: it notes the runs of dead keys that the cursor passes, and finds the known ones.
 //!
 //! The runs become gaps when the cursor is dropped. The cursor may have missed what was written while it was open, so those keys are
-//! read from the memtable and cut out of the runs. If the memtable does not have them all, the runs are discarded, unless `trace` shows
-//! that their tables were not written.
+//! read from the memtable and cut out of the runs. If their tables were written (`trace`) and the memtable does not have all those keys,
+//! the runs are discarded.
 
 use super::STEPS_PER_SEEK;
 use super::gaps::{Chain, Gap, Gaps, Moment, set_bound};
@@ -55,8 +55,8 @@ pub struct Recorded {
     pub entries: u64,
     /// Their index had no gaps.
     pub are_first: bool,
-    /// The entries of the runs that it had to discard, because it missed writes.
-    pub discarded: u64,
+    /// It missed writes and had to discard runs among its first rows, which the next poll should not meet again.
+    pub is_discarded: bool,
 }
 
 /// What a forward scan knows of the next gap in its range.
@@ -91,8 +91,8 @@ struct Run {
     entries: u64,
     /// The estimated entries of the gaps within it.
     spanned: u64,
-    /// It lies before the first row. A poll meets such a run on every core, so even a short one counts.
-    is_leading: bool,
+    /// The rows before it. A poll meets a run before its first row on every core, so there even a short one counts.
+    rows: u64,
 }
 
 /// The runs of one scan.
@@ -139,14 +139,13 @@ impl Runs {
         let (start, end) = if forward { (&self.near, &self.far) } else { (&self.far, &self.near) };
         // Joining two gaps saves the step into the second.
         let entries = progress.skipped - self.skipped_before + u64::from(self.follows_gap && meets_gap);
-        let is_leading = progress.found == 0;
-        let saves_steps = entries > 1 || is_leading || self.follows_gap || meets_gap;
+        let saves_steps = entries > 1 || progress.found == 0 || self.follows_gap || meets_gap;
         let is_wanted = entries >= LONG_RUN_ENTRIES || progress.is_short() && saves_steps;
         let has_room = self.has_room() || progress.found <= POLL_ROWS && self.bounds.len() < POLL_BOUND_BYTES_MAX;
         if is_wanted && start < end && has_room {
             let [start, end] = [start, end].map(|bound| push_bound(&mut self.bounds, bound));
             let spanned = self.spanned.unwrap_or(0);
-            self.finished.push(Run { start, end, since: self.since, entries, spanned, is_leading });
+            self.finished.push(Run { start, end, since: self.since, entries, spanned, rows: progress.found });
             if self.is_at_origin {
                 self.first = Some(self.near.clone());
             }
@@ -180,7 +179,7 @@ impl Runs {
     /// Extends the gaps back to the rows before them, so that the next scan can seek from those rows. These margins come from
     /// new searches, which see the writes to the active memtable.
     fn join_to_rows(&self, gaps: &Gaps, margins: &Margins<'_>) {
-        let new = self.finished.iter().filter(|run| !run.is_leading).map(|run| &run.start);
+        let new = self.finished.iter().filter(|run| run.rows > 0).map(|run| &run.start);
         for start in new.chain(&self.met).map(|start| &self.bounds[start.clone()]) {
             if gaps.note_met(start)
                 && let Some(margin) = margins.before(start)
@@ -411,7 +410,7 @@ impl Survey {
         self.end_run(progress, |_| has_ended);
         let Some(mut runs) = self.runs.take() else { return Recorded::default() };
         if progress.dead() < progress.found {
-            runs.finished.retain(|run| run.entries >= LONG_RUN_ENTRIES || run.is_leading && progress.is_short());
+            runs.finished.retain(|run| run.entries >= LONG_RUN_ENTRIES || run.rows == 0 && progress.is_short());
         }
         let entries: u64 = runs.finished.iter().map(|run| run.entries).sum();
         let known = (progress.saved == 0 && entries > 0).then(|| gaps.count_in(head_of(&runs.near, 0)));
@@ -432,7 +431,8 @@ impl Survey {
                 }
                 (recorded.entries, recorded.are_first) = (entries, known == Some(0));
             } else {
-                recorded.discarded = entries;
+                let early: u64 = runs.finished.iter().filter(|run| run.rows < POLL_ROWS).map(|run| run.entries).sum();
+                recorded.is_discarded = early >= if known == Some(0) { NEW_ENTRIES_MIN } else { LONG_RUN_ENTRIES };
             }
         }
         if runs.clear() <= SPARE_BYTES_MAX {

@@ -176,7 +176,7 @@ impl Watches {
         }
         (watch.rows, watch.lookaheads) = (poll.rows, 0);
         let entries_min = if has_left { FEW_ENTRIES } else { MANY_ENTRIES };
-        if (recorded.are_first || recorded.entries + recorded.discarded >= entries_min) && poll.rows < ROWS_MAX {
+        if (recorded.are_first || recorded.entries >= entries_min) && poll.rows < ROWS_MAX || recorded.is_discarded {
             // Polls may move on over rows that stay. Those of other partitions keep their place in the range.
             if !watch.has_deletes() && head_of(&watch.near, 0) == head_of(poll.origin, 0) {
                 watch.set_near(poll.origin);

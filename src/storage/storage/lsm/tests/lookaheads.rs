@@ -210,22 +210,25 @@ fn the_last_pages_of_an_index_are_watched_in_either_direction() {
 #[test]
 fn a_lookahead_finds_the_runs_that_a_slow_poll_had_to_discard() {
     // The control: without a pause between the polls, no lookahead runs.
-    for pauses in [true, false] {
+    // A portal reads far ahead of the rows that its client has fetched.
+    for (pauses, rows) in [(true, 1), (true, 200), (true, 2000), (false, 1)] {
         simulated(|env| async move {
             let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-            write_rows(&lsm, 1, 0..501, Some(b"job"), 2);
+            write_rows(&lsm, 1, 0..2500, Some(b"job"), 2);
             write_rows(&lsm, 1, 0..500, None, 3);
             let all = index_of(&row_key(1, 0));
             let range = (Bound::Included(all.start.clone()), Bound::Excluded(all.end.clone()));
             let mut slow = lsm.cursor(View::at(Timestamp(3)), range, Direction::Forward);
-            assert!(slow.next().await.unwrap());
-            write_rows(&lsm, 1, 1000..6000, Some(b"job"), 4);
+            for _ in 0..rows {
+                assert!(slow.next().await.unwrap());
+            }
+            write_rows(&lsm, 1, 3000..8000, Some(b"job"), 4);
             drop(slow);
             if pauses {
                 env.sleep(Duration::from_micros(10)).await;
             }
             let (job, steps) = poll(&lsm, 4, all, Direction::Forward).await;
-            assert_eq!((job, steps == 0), (Some(row_key(1, 500)), pauses), "{steps} steps");
+            assert_eq!((job, steps == 0), (Some(row_key(1, 500)), pauses), "{rows} rows: {steps} steps");
             lsm.close().await.unwrap();
         });
     }
