@@ -253,7 +253,7 @@ impl Cursor {
             let seen = self.view.sees(written_at, &provisional);
             self.decided = seen.is_some();
             if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
-                self.survey.stop_at(key, self.progress);
+                self.survey.stop_at_row(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
                 (self.timestamp, self.progress.found) = (timestamp, self.progress.found + 1);
                 return Ok(Step::Entry);
             }
@@ -384,9 +384,10 @@ impl Cursor {
     fn show(&mut self) -> bool {
         let Some(Candidate { value, since, skipped }) = self.candidate.take() else { return false };
         let before = Progress { skipped, ..self.progress };
-        match value.is_some() || self.is_changing {
-            true => self.survey.stop_at(&self.last_key, before),
-            false => self.survey.pass(&self.last_key, since, before),
+        match value {
+            Some(_) => self.survey.stop_at_row(&self.last_key, before, &self.cleanup.gaps, &self.snapshot.active),
+            None if self.is_changing => self.survey.stop_at(&self.last_key, before),
+            None => self.survey.pass(&self.last_key, since, before),
         }
         let Some(value) = value else { return false };
         std::mem::swap(&mut self.shown_key, &mut self.last_key);

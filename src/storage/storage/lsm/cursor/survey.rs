@@ -1,6 +1,6 @@
 //! One cursor's dealings with `gaps`: it notes the runs of dead keys that the cursor passes, and finds the known ones.
 //!
-//! The runs become gaps when the cursor is dropped. The cursor may have missed what was written while it was open, so those keys are
+//! Most runs become gaps when the cursor is dropped. The cursor may have missed what was written while it was open, so those keys are
 //! read from the memtable and cut out of the runs. If their tables were written (`trace`) and the memtable does not have all those keys,
 //! the runs are discarded.
 
@@ -19,6 +19,8 @@ const SHORT_SCAN_ROWS: u64 = 256;
 const SPARSE_SCAN_ROWS: u64 = 1024;
 /// A run of so many entries is worth a gap in any scan.
 const LONG_RUN_ENTRIES: u64 = 32;
+/// Among the first rows, the runs between two rows become gaps at once if they have so many.
+const EARLY_ENTRIES: u64 = 64;
 /// A long scan looks for a gap once a run has so many entries.
 const LOOKUP_ENTRIES: u64 = 8;
 /// Runs with fewer entries in all are left to a later scan, if their index has many gaps and this scan has used none.
@@ -169,11 +171,9 @@ impl Runs {
         self.bounds.len() < BOUND_BYTES_MAX
     }
 
-    fn as_gaps(&self, reader: Moment) -> impl Iterator<Item = Gap> {
-        self.finished.iter().map(move |run| {
-            let (start, end) = (&self.bounds[run.start.clone()], &self.bounds[run.end.clone()]);
-            Gap::new(start, end, Moment { snapshot: run.since, ..reader }, run.entries.saturating_add(run.spanned))
-        })
+    fn gap_of(&self, run: &Run, reader: Moment) -> Gap {
+        let (start, end) = (&self.bounds[run.start.clone()], &self.bounds[run.end.clone()]);
+        Gap::new(start, end, Moment { snapshot: run.since, ..reader }, run.entries.saturating_add(run.spanned))
     }
 
     /// Extends the gaps back to the rows before them, so that the next scan can seek from those rows. These margins come from
@@ -278,6 +278,31 @@ impl Survey {
         self.is_at_origin = false;
         if self.is_in_run {
             self.end_run(progress, |last| last != key);
+        }
+    }
+
+    /// The same for a row that the cursor gives. Its reader may then wait for long, and writes may cost the scan its runs. So long
+    /// runs before that row become gaps at once.
+    #[inline]
+    pub fn stop_at_row(&mut self, key: &[u8], progress: Progress, gaps: &Gaps, active: &Memtable) {
+        self.is_at_origin = false;
+        if self.is_in_run {
+            self.end_run(progress, |last| last != key);
+            self.publish_last_runs(progress.found, gaps, active);
+        }
+    }
+
+    #[inline(never)]
+    fn publish_last_runs(&self, rows: u64, gaps: &Gaps, active: &Memtable) {
+        let Some(runs) = self.runs.as_ref().filter(|_| rows < POLL_ROWS) else { return };
+        let last = &runs.finished[runs.finished.partition_point(|run| run.rows < rows)..];
+        let entries = last.iter().map(|run| run.entries).sum();
+        let starts = last.iter().map(|run| &runs.bounds[run.start.clone()]);
+        if entries >= EARLY_ENTRIES
+            && let Some(first) = self.first_missed(&gaps.trace, active, starts, entries)
+        {
+            let missed = active.since(first).map(|written| written.key);
+            gaps.add_found(last.iter().map(|run| runs.gap_of(run, self.reader)), missed);
         }
     }
 
@@ -425,7 +450,7 @@ impl Survey {
             let starts = runs.starts().chain(margin.as_ref().map(Gap::start));
             if let Some(first) = self.first_missed(&gaps.trace, &snapshot.active, starts, entries) {
                 let missed = snapshot.active.since(first).map(|written| written.key);
-                gaps.add_found(runs.as_gaps(self.reader).chain(margin), missed);
+                gaps.add_found(runs.finished.iter().map(|run| runs.gap_of(run, self.reader)).chain(margin), missed);
                 if progress.takes_margins() {
                     runs.join_to_rows(gaps, &margins);
                 }

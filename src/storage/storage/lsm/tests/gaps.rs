@@ -152,7 +152,7 @@ fn a_scan_that_missed_writes_cuts_them_only_out_of_its_own_gaps() {
             // In either direction, one lands in the margin of the slow scan and one in its run.
             [50, 500, 8500, 9500].into_iter().for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 5));
             if is_polled {
-                assert!(cost(&lsm, 5, direction).await.1 > 15_000);
+                assert!(cost(&lsm, 5, direction).await.1 >= 10_000);
             }
             drop(slow);
             // The control: the slow scan alone knows nothing of the purge.
@@ -165,12 +165,14 @@ fn a_scan_that_missed_writes_cuts_them_only_out_of_its_own_gaps() {
 
 #[test]
 fn writes_flushes_and_loads_of_other_tables_do_not_cost_a_slow_scan_its_gaps() {
-    // The control: the same in its own table.
-    for (table, way) in [1, 2].into_iter().flat_map(|table| ["writes", "flush", "load"].map(|way| (table, way))) {
+    // The control: the same in its own table, unless the run is so long that the scan has recorded it at its first row.
+    let cases = [(2, 30, true), (1, 30, false), (1, 500, true)];
+    for ((table, dead, stays), way) in cases.into_iter().flat_map(|it| ["writes", "flush", "load"].map(|way| (it, way)))
+    {
         simulated(|env| async move {
             let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-            write_rows(&lsm, 1, 0..501, Some(b"job"), 2);
-            write_rows(&lsm, 1, 0..500, None, 3);
+            write_rows(&lsm, 1, 10..dead + 11, Some(b"job"), 2);
+            write_rows(&lsm, 1, 10..dead + 10, None, 3);
             let all = index_of(&row_key(1, 0));
             let range = (Bound::Included(all.start), Bound::Excluded(all.end));
             let mut slow = lsm.cursor(View::at(Timestamp(3)), range, Direction::Forward);
@@ -192,7 +194,9 @@ fn writes_flushes_and_loads_of_other_tables_do_not_cost_a_slow_scan_its_gaps() {
             }
             drop(slow);
             let (rows, steps) = cost(&lsm, 5000, Direction::Forward).await;
-            assert_eq!((rows, steps <= 2), if table == 1 { (2, false) } else { (1, true) }, "{way}: {steps} steps");
+            // While that scan reads a block, a lookahead may find the discarded run for it.
+            let steps = steps + lsm.statistics().lookahead_entries;
+            assert_eq!((rows, steps <= 2), (if table == 1 { 2 } else { 1 }, stays), "{table} {dead} {way}: {steps}");
             lsm.close().await.unwrap();
         });
     }

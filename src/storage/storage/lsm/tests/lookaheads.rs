@@ -215,7 +215,7 @@ fn a_lookahead_finds_the_runs_that_a_slow_poll_had_to_discard() {
         simulated(|env| async move {
             let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
             write_rows(&lsm, 1, 0..2500, Some(b"job"), 2);
-            write_rows(&lsm, 1, 0..500, None, 3);
+            write_rows(&lsm, 1, 0..30, None, 3);
             let all = index_of(&row_key(1, 0));
             let range = (Bound::Included(all.start.clone()), Bound::Excluded(all.end.clone()));
             let mut slow = lsm.cursor(View::at(Timestamp(3)), range, Direction::Forward);
@@ -228,7 +228,7 @@ fn a_lookahead_finds_the_runs_that_a_slow_poll_had_to_discard() {
                 env.sleep(Duration::from_micros(10)).await;
             }
             let (job, steps) = poll(&lsm, 4, all, Direction::Forward).await;
-            assert_eq!((job, steps == 0), (Some(row_key(1, 500)), pauses), "{rows} rows: {steps} steps");
+            assert_eq!((job, steps == 0), (Some(row_key(1, 30)), pauses), "{rows} rows: {steps} steps");
             lsm.close().await.unwrap();
         });
     }
