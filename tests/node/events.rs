@@ -59,7 +59,9 @@ fn a_file_that_never_answers_stops_neither_start_nor_shutdown() {
 fn a_handover_is_no_warning_and_a_failure_is_remembered() {
     let plan = Plan::new();
     let mut nodes = start_all(&plan);
-    rows(&mut nodes[0].connect(), "CREATE TABLE led (id int PRIMARY KEY) WITH (replication = 'leader')");
+    // Without a synchronous follower, node2 may take over before it has the leader's log, and that is rightly a warning.
+    let options = "replication = 'leader', sync_followers = 1";
+    rows(&mut nodes[0].connect(), &format!("CREATE TABLE led (id int PRIMARY KEY) WITH ({options})"));
     eventually("the handover", || {
         request(&nodes[0], "POST", "/cluster/actions/failover?table=led&node=node2", "").0 == 200
     });
