@@ -465,9 +465,7 @@ impl Transactions {
         if versions.is_empty() {
             return;
         }
-        let mut provisional = self.0.retained.retention.provisional.borrow_mut();
-        versions.iter().for_each(|version| provisional.set(*version, resolution));
-        drop(provisional);
+        self.0.retained.retention.provisional.borrow_mut().set_all(versions, resolution);
         self.0.retained.note_end(versions);
         if resolution != Resolution::Open {
             self.0.lsm.note_decisions();

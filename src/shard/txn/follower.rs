@@ -281,8 +281,7 @@ impl Follower {
     }
 
     fn resolve(&self, versions: &[Timestamp], resolution: Resolution) {
-        let mut provisional = self.retained.retention.provisional.borrow_mut();
-        versions.iter().for_each(|version| provisional.set(*version, resolution));
+        self.retained.retention.provisional.borrow_mut().set_all(versions, resolution);
     }
 
     /// Begins to take transactions; `journal` is where their records go from now on.

@@ -54,7 +54,7 @@ impl Transactions {
         let mut provisional = self.0.retained.retention.provisional.borrow_mut();
         let open = provisional.iter().filter(|(_, resolution)| *resolution == Resolution::Open);
         let open: Vec<Timestamp> = open.map(|(version, _)| version).filter(|one| !owned.contains(one)).collect();
-        open.into_iter().for_each(|version| provisional.set(version, Resolution::Aborted));
+        provisional.set_all(&open, Resolution::Aborted);
     }
 
     /// Every participant of every decided transaction has its decision durable.

@@ -8,7 +8,10 @@
 //! It waits until the horizon has passed all that was written by then, flushes the memtable, and compacts the affected key ranges.
 //! After each cleanup the task rests, so that cleanups take at most a tenth of the time.
 
-use super::{engine::Engine, head::head_of, memtable::Sample, resident::storage_range, sample::bytes_of_key};
+use super::{
+    engine::Engine, head::head_of, memtable::Sample, resident::storage_range, retention::Retention,
+    sample::bytes_of_key,
+};
 use crate::{base::boxed::boxed, env::signal::Signal, error::Result};
 use std::{
     cell::{Cell, RefCell},
@@ -98,6 +101,16 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
+    pub fn new(retention: Rc<Retention>) -> Cleanup {
+        Cleanup { gaps: super::cursor::Gaps::new(retention), ..Cleanup::default() }
+    }
+
+    /// Provisional versions were decided. Lookaheads find the dead entries again that polls have skipped until now.
+    pub fn note_decision(&self) {
+        self.gaps.forget_decided(|gap| self.watches.note_lost(gap));
+        self.watches.note_decision();
+    }
+
     /// A cursor has skipped more dead entries than it found live ones, in `start..=end`.
     pub fn note_skipped(&self, start: &[u8], end: &[u8], entries: u64) {
         self.ranges.borrow_mut().add(start, end, entries);

@@ -7,22 +7,19 @@
 
 use super::{
     file::Table,
+    head::storage_of,
     retention::{Provisional, Resolution, View},
     table::filter,
     version::{Snapshot, Version},
 };
-use crate::base::{ids::StorageId, key, time::Timestamp};
+use crate::base::{ids::StorageId, time::Timestamp};
 use std::{
     cell::{Cell, OnceCell},
     collections::BTreeMap,
 };
 
 /// For each storage, the newest version that is not provisional.
-type NewestCommits = BTreeMap<Option<StorageId>, Timestamp>;
-
-fn storage_of(key: &[u8]) -> Option<StorageId> {
-    key::split(key).map(|(storage, ..)| storage)
-}
+type NewestCommits = BTreeMap<StorageId, Timestamp>;
 
 /// Upper bounds of the commit times in one SSTable. They are kept in memory only.
 #[derive(Default)]
@@ -35,7 +32,7 @@ pub(super) struct CommitBounds {
 
 /// Collects the bounds of SSTables, by their numbers, while they are written.
 #[derive(Default)]
-pub(super) struct WrittenCommits(Vec<(u64, Option<StorageId>, Timestamp)>);
+pub(super) struct WrittenCommits(Vec<(u64, StorageId, Timestamp)>);
 
 impl WrittenCommits {
     /// Must be called for all versions of an SSTable, or for none. The newest of several in one storage may stand for the others.

@@ -13,11 +13,14 @@
 //! Invariant: every key is shown once at most; an error is final.
 
 mod gaps;
+mod index_gaps;
 mod lookahead;
 mod margin;
+mod progress;
 mod sources;
 mod survey;
 mod trace;
+mod undecided;
 mod watches;
 
 pub use gaps::Gaps;
@@ -31,17 +34,18 @@ use super::cleanup::{Cleanup, KEY_MAX};
 use super::deleted::Deleted;
 use super::engine::Engine;
 use super::merge::{Merge, Source};
-use super::retention::{Resolution, Retention, View};
+use super::retention::{Retention, View};
 use super::run::{Reading, Walk};
 use super::segment::Segment;
 use super::value::ValueRef;
 use super::version::Snapshot;
 use crate::base::{key::PREFIX_BYTES, time::Timestamp};
 use crate::error::{Error, Result};
+use progress::{Dead, Progress};
 use sources::is_beyond;
 use std::ops::Bound;
 use std::rc::Rc;
-use survey::{Progress, Recorded, Survey};
+use survey::{Recorded, Survey};
 use watches::Scan;
 
 /// After this many old versions of a key a seek is cheaper than more steps. It also counts as this many skipped entries.
@@ -87,11 +91,10 @@ pub struct Cursor {
     pause_at: u64,
     direction: Direction,
     ended: bool,
-    has_passed_newer: bool,
     is_page: bool,
     /// Forward: what is left of `last_key` is older than what was decided on.
     decided: bool,
-    /// The current key has a version that is undecided or too new for the view, so it belongs in no gap.
+    /// The current key has a version that is too new for the view, so it belongs in no gap.
     is_changing: bool,
     /// Forward: other sources may have the key of the version looked at before. It is in `last_key` then.
     is_shared: bool,
@@ -111,8 +114,8 @@ pub struct Cursor {
 struct Candidate {
     /// `None` for a tombstone, or if the view has seen no version yet.
     value: Option<ValueRef>,
-    /// Without a value: since when the key is dead.
-    since: Timestamp,
+    /// Without a value.
+    dead: Dead,
     /// The entries that were skipped before this key.
     skipped: u64,
 }
@@ -134,8 +137,8 @@ impl Cursor {
         };
         let has_passed_newer =
             !snapshot.deleted.is_empty() && !snapshot.deleted.seen_in(&range, Timestamp::MAX).is_empty();
-        let mut survey = Survey::new(view.snapshot, &cleanup.gaps.trace, &snapshot.active, forward, spare);
-        let mut progress = Progress::default();
+        let mut survey = Survey::new(&view, &cleanup.gaps.trace, &snapshot.active, forward, spare);
+        let mut progress = Progress { has_passed_newer, ..Progress::default() };
         let near = if forward { &mut range.0 } else { &mut range.1 };
         let asked = survey.skip_first_gap(&cleanup.gaps, near, &mut progress);
         let merge = merge_of(&snapshot, &range, forward, reading, &survey.spare);
@@ -154,7 +157,6 @@ impl Cursor {
             is_changing: false,
             direction,
             ended: false,
-            has_passed_newer,
             is_page: false,
             decided: false,
             is_shared: false,
@@ -177,7 +179,7 @@ impl Cursor {
     /// Whether `try_next` may have passed a change that its view does not see. Any deleted range counts as one, and an aborted
     /// version does not.
     pub fn has_passed_newer(&self) -> bool {
-        self.has_passed_newer
+        self.progress.has_passed_newer
     }
 
     /// Tells whether its reader wants only the first rows of the range, as the poll of a queue does.
@@ -253,22 +255,21 @@ impl Cursor {
             let seen = self.view.sees(written_at, &provisional);
             self.decided = seen.is_some();
             if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
-                self.survey.stop_at_row(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
+                self.survey.stop_at(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
                 (self.timestamp, self.progress.found) = (timestamp, self.progress.found + 1);
                 return Ok(Step::Entry);
             }
-            let is_final = is_final(seen, provisional.get(written_at));
-            self.has_passed_newer |= seen.is_none() && !is_final;
-            self.is_changing |= !is_final;
+            let dead = self.progress.note_version((key, written_at), seen, &provisional, &self.deleted);
+            self.is_changing |= dead.is_none();
             if self.is_changing {
-                self.survey.stop_at(key, self.progress);
+                self.survey.stop_at(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
             } else if self.survey.enters_gap(&self.cleanup.gaps, key, &mut self.progress) {
                 self.decided = false;
                 self.merge.skip_to(self.survey.target())?;
             } else {
-                self.survey.pass(key, dead_since(&self.deleted, key, seen), self.progress);
+                self.survey.pass(key, dead.unwrap_or_default(), self.progress);
             }
-            self.progress.skipped += u64::from(is_final || seen.is_some());
+            self.progress.skipped += u64::from(dead.is_some());
             if self.must_pause() {
                 return Ok(Step::Load);
             }
@@ -277,7 +278,7 @@ impl Cursor {
 
     #[inline]
     fn must_pause(&self) -> bool {
-        self.is_lookahead() && (self.progress.skipped >= self.pause_at || self.has_passed_newer)
+        self.progress.skipped >= self.pause_at
     }
 
     #[inline]
@@ -359,35 +360,32 @@ impl Cursor {
                 (old_versions, self.is_changing) = (0, false);
                 key.clone_into(&mut self.last_key);
             }
-            let first = Candidate { value: None, since: Timestamp::MIN, skipped: self.progress.skipped };
+            let first = Candidate { value: None, dead: Dead::default(), skipped: self.progress.skipped };
             let (candidate, provisional) = (self.candidate.get_or_insert(first), self.retention.provisional.borrow());
             let seen = self.view.sees(written_at, &provisional);
-            let is_final = is_final(seen, provisional.get(written_at));
-            self.is_changing |= !is_final;
-            let Some(timestamp) = seen else {
-                self.has_passed_newer |= !is_final;
-                self.progress.skipped += u64::from(is_final);
-                continue;
-            };
-            old_versions += 1;
-            self.progress.skipped += u64::from(candidate.value.take().is_some());
-            if is_live && !self.deleted.hides(key, timestamp) {
+            if seen.is_some() {
+                old_versions += 1;
+                self.progress.skipped += u64::from(candidate.value.take().is_some());
+            }
+            if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
                 candidate.value = source.hold(timestamp);
-            } else {
-                candidate.since = dead_since(&self.deleted, key, seen);
+            } else if let Some(dead) = self.progress.note_version((key, written_at), seen, &provisional, &self.deleted)
+            {
+                candidate.dead.add(dead);
                 self.progress.skipped += 1;
+            } else {
+                self.is_changing = true;
             }
         }
     }
 
     /// Shows the candidate, if it is live; there is none afterwards.
     fn show(&mut self) -> bool {
-        let Some(Candidate { value, since, skipped }) = self.candidate.take() else { return false };
+        let Some(Candidate { value, dead, skipped }) = self.candidate.take() else { return false };
         let before = Progress { skipped, ..self.progress };
-        match value {
-            Some(_) => self.survey.stop_at_row(&self.last_key, before, &self.cleanup.gaps, &self.snapshot.active),
-            None if self.is_changing => self.survey.stop_at(&self.last_key, before),
-            None => self.survey.pass(&self.last_key, since, before),
+        match value.is_some() || self.is_changing {
+            true => self.survey.stop_at(&self.last_key, before, &self.cleanup.gaps, &self.snapshot.active),
+            false => self.survey.pass(&self.last_key, dead, before),
         }
         let Some(value) = value else { return false };
         std::mem::swap(&mut self.shown_key, &mut self.last_key);
@@ -544,9 +542,9 @@ impl Cursor {
         if key_of(&self.origin).is_some_and(is_poll) && (progress.is_short() || recorded.is_discarded) {
             self.cleanup.watches.note_poll(&self.scan(), &recorded);
         }
-        let mut dead = progress.skipped + progress.jumps;
+        let mut dead = progress.skipped - progress.undecided + progress.jumps;
         // Gaps free no space, and without writes only a cleanup does.
-        if progress.saved > 0 && gaps.count_scan() {
+        if progress.saved > 0 && !progress.has_undecided && gaps.count_scan() {
             dead += progress.saved.min(u32::MAX.into());
         }
         if dead >= SKIPPED_REPORT_MIN.max(progress.found) {
@@ -561,23 +559,6 @@ impl Drop for Cursor {
         self.report();
         self.survey.spare.give_back(std::mem::take(&mut self.merge));
     }
-}
-
-/// Whether all later views agree with one that has `seen` a version, or has not.
-#[inline]
-fn is_final(seen: Option<Timestamp>, resolution: Option<Resolution>) -> bool {
-    match resolution {
-        Some(Resolution::Open) => false,
-        Some(Resolution::Aborted) => true,
-        Some(Resolution::Committed(_)) | None => seen.is_some(),
-    }
-}
-
-/// The first snapshot that surely finds no row in a version that is aborted, a tombstone, or in a deleted range.
-#[inline]
-fn dead_since(deleted: &Deleted, key: &[u8], seen: Option<Timestamp>) -> Timestamp {
-    let with_range = if deleted.is_empty() { None } else { deleted.last_over(key, Timestamp::MAX) };
-    seen.max(with_range).unwrap_or(Timestamp::MIN)
 }
 
 fn sees_all(view: &View, retention: &Retention) -> impl Fn(Timestamp, Timestamp) -> bool {

@@ -120,7 +120,7 @@ impl Engine {
         Engine {
             env: env.clone(),
             account: Account::new(store.memory.clone()),
-            cleanup: Rc::default(),
+            cleanup: Rc::new(Cleanup::new(options.retention.clone())),
             recent: RecentWrites::default(),
             warming: Warming::default(),
             newest_applied: Cell::default(),
@@ -213,7 +213,7 @@ impl Engine {
                 active.note_provisional(at);
             }
             let counted = writes.into_iter().inspect(|&(key, value)| {
-                self.cleanup.gaps.note_write(key);
+                self.cleanup.gaps.note_write(key, at);
                 if value.is_none() {
                     self.cleanup.note_delete(key);
                 }
@@ -512,10 +512,7 @@ impl Engine {
             self.at_rest.set(false);
             if flushed.is_empty() && !added.is_empty() {
                 // The rows of an ingested SSTable appear only now.
-                let spans = added.values().map(|it| (it.meta.smallest(), it.meta.largest()));
-                self.cleanup
-                    .gaps
-                    .note_load(spans, |first, last| added.values().any(|it| it.meta.overlaps(first, last)));
+                added.values().for_each(|table| self.cleanup.gaps.note_ingested(&table.meta));
             }
             let made = |(memtable, _): &mut (Rc<Memtable>, Imaging)| Rc::ptr_eq(memtable, flushed);
             for (_, imaging) in self.images.borrow_mut().extract_if(.., made) {

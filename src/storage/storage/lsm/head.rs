@@ -1,6 +1,7 @@
 //! Keys that lie side by side begin alike; where they part, a few bytes tell most of them from each other. As a number these
 //! (a key's *head*) are compared at once, and many of them lie in one cache line, while keys lie all over the memory.
 
+use crate::base::ids::StorageId;
 use std::cmp::Ordering;
 
 /// How many bytes two keys begin with that are the same.
@@ -28,6 +29,12 @@ pub fn common_bytes(left: &[u8], right: &[u8]) -> usize {
 pub fn compare_start(key: &[u8], shared: &[u8]) -> Ordering {
     // An empty slice may point at no memory. The vector load of `memcmp` then takes the processor a hundred times as long.
     if shared.is_empty() { Ordering::Equal } else { key[..key.len().min(shared.len())].cmp(shared) }
+}
+
+/// The storage of a key or a bound.
+#[inline]
+pub fn storage_of(key: &[u8]) -> StorageId {
+    StorageId((head_of(key, 0) >> u32::BITS) as u32)
 }
 
 /// Eight bytes of a key from `skip` on as a number that orders like them; what is missing counts as zeros.

@@ -378,10 +378,10 @@ impl Lsm {
         found
     }
 
-    /// Tells that provisional versions were decided: what they are in can be settled, and lookaheads can pass them.
+    /// Tells that provisional versions were decided: what they are in can be settled, and the gaps that have them end.
     pub fn note_decisions(&self) {
         self.engine().compaction_wanted.set();
-        self.engine().cleanup.watches.note_decision();
+        self.engine().cleanup.note_decision();
     }
 
     /// The latest time that all of a table counts as written at.

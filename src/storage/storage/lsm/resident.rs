@@ -8,7 +8,7 @@
 use super::{
     engine::Engine,
     file::Table,
-    head::head_of,
+    head::storage_of,
     memory::SharedMemory,
     memtable::Memtable,
     table::{block::Block, filter::Filter, format::Handle},
@@ -77,10 +77,6 @@ impl Drop for PinnedBlocks {
     fn drop(&mut self) {
         self.memory.iter().for_each(|memory| memory.update_pinned(|pinned| pinned - self.bytes));
     }
-}
-
-fn storage_of(key: &[u8]) -> StorageId {
-    StorageId((head_of(key, 0) >> 32) as u32)
 }
 
 /// The keys of a storage: the first, and one after the last.

@@ -14,8 +14,11 @@ use crate::base::ids::{IndexId, StorageId};
 use crate::base::key;
 use crate::base::time::Timestamp;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{ops::RangeInclusive, rc::Rc};
+
+/// [`Provisional::may_be_decided`] knows so many of the last decisions.
+const DECISIONS_MAX: usize = 64;
 
 /// What became of the transaction that wrote a provisional version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,12 +35,42 @@ pub enum Resolution {
 #[derive(Clone, Debug, Default)]
 pub struct Provisional {
     map: BTreeMap<Timestamp, Resolution>,
+    /// Counts the commits and rollbacks.
+    decisions: u64,
+    /// The oldest and the newest version of each of the last ones, the latest first.
+    decided: VecDeque<(Timestamp, Timestamp)>,
 }
 
 impl Provisional {
     /// Registers a version, or tells what became of it.
     pub fn set(&mut self, at: Timestamp, resolution: Resolution) {
-        self.map.insert(at, resolution);
+        self.set_all(&[at], resolution);
+    }
+
+    /// The same for the versions of one transaction.
+    pub fn set_all(&mut self, versions: &[Timestamp], resolution: Resolution) {
+        self.map.extend(versions.iter().map(|version| (*version, resolution)));
+        if resolution != Resolution::Open
+            && let Some((oldest, newest)) = versions.iter().min().zip(versions.iter().max())
+        {
+            self.decided.truncate(DECISIONS_MAX - 1);
+            self.decided.push_front((*oldest, *newest));
+            self.decisions += 1;
+        }
+    }
+
+    /// The number of the last decision.
+    #[inline]
+    pub fn last_decision(&self) -> u64 {
+        self.decisions
+    }
+
+    /// False if no version in the range has been decided after the decision of that number.
+    pub fn may_be_decided(&self, versions: RangeInclusive<Timestamp>, after: u64) -> bool {
+        let later = (self.decisions - after) as usize;
+        let overlaps =
+            |(oldest, newest): &(Timestamp, Timestamp)| oldest <= versions.end() && versions.start() <= newest;
+        later > self.decided.len() || self.decided.iter().take(later).any(overlaps)
     }
 
     /// Forgets a version that `Lsm::provisionals` no longer lists.
@@ -135,7 +168,8 @@ const PROVISIONALS_LOOKED_AT: usize = 16;
 pub struct View {
     /// Versions committed up to this time.
     pub snapshot: Timestamp,
-    /// Provisional versions of the reader's own transaction, ascending, seen as well. Usually empty.
+    /// Provisional versions of the reader's own transaction, ascending, seen as well. Usually empty. A cursor needs all that
+    /// the transaction has written up to the last of them.
     pub own: Rc<[Timestamp]>,
 }
 
@@ -184,6 +218,20 @@ mod tests {
         assert_eq!(seen(&View::at(Timestamp(8))), [4, 8]);
         assert_eq!(seen(&View::at(Timestamp(9))), [4, 6, 8, 9]);
         assert_eq!(seen(&View { snapshot: Timestamp(4), own: Rc::from([Timestamp(5)]) }), [4, 5]);
+    }
+
+    #[test]
+    fn a_decision_that_is_forgotten_may_be_that_of_any_version() {
+        let mut provisional = Provisional::default();
+        let decided =
+            |it: &Provisional, after| [4, 5, 7, 8].map(|at| it.may_be_decided(Timestamp(at)..=Timestamp(at), after));
+        provisional.set_all(&[Timestamp(5), Timestamp(7)], Resolution::Open);
+        assert_eq!(decided(&provisional, 0), [false; 4]);
+        provisional.set_all(&[Timestamp(7), Timestamp(5)], Resolution::Aborted);
+        (1..DECISIONS_MAX as u64).for_each(|at| provisional.set(Timestamp(100 + at), Resolution::Aborted));
+        assert_eq!(decided(&provisional, 0), [false, true, true, false]);
+        provisional.set(Timestamp(100), Resolution::Aborted);
+        assert_eq!((decided(&provisional, 0), decided(&provisional, 1)), ([true; 4], [false; 4]));
     }
 
     #[test]

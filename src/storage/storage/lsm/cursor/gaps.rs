@@ -2,122 +2,33 @@
 //!
 //! They are a cache in memory. No version is removed, so lookups, conflict checks, `latest` and compaction see all as before.
 //!
-//! Invariants: in a gap, no key is live at `since` or has a later or undecided version, so every write cuts its key out. The gaps of
-//! an index are ordered and disjoint. An index is named by the first eight bytes of its keys.
+//! An index is named by the first eight bytes of its keys.
 
-use super::trace::Trace;
+use super::index_gaps::{Chain, Gap, IndexGaps, Reader};
+use super::{trace::Trace, undecided::Undecided};
 use crate::base::{hash::HashMap, time::Timestamp};
-use crate::storage::lsm::head::{common_bytes, head_of};
+use crate::storage::lsm::head::head_of;
+use crate::storage::lsm::manifest::edit::TableMeta;
 use crate::storage::lsm::memtable::{MemoryCursor, Memtable};
-use crate::storage::lsm::retention::Gone;
+use crate::storage::lsm::retention::{Gone, Resolution, Retention};
 use std::cell::{Cell, RefCell};
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::{ops::Range, rc::Rc};
+use std::rc::Rc;
 
 /// The memory of one tree's gaps.
 const BYTES_MAX: usize = 256 << 10;
 /// An index is crowded with so many gaps, or with so many bytes while half of the tree's memory is in use.
 const CROWDED_GAPS: usize = 768;
 const CROWDED_BYTES: usize = BYTES_MAX / 16;
-/// Up to so many adjacent gaps stay apart. One joined gap would be too new for a reader that is a single delete behind.
-const CHAIN_MAX: usize = 12;
-/// After so many splits without a scan, a write keeps only one side of a gap, so that refilling a table stays cheap.
-const SPLITS_MAX: u32 = 256;
 /// After so many writes without a scan that meets them, the gaps of an index are forgotten in the written partitions.
 const WRITES_MAX: u64 = 1 << 16;
 /// So many are enough, if the next scan then repeats at most `FORGOTTEN_ENTRIES` steps.
 const WRITES_MIN: u64 = 1 << 12;
 const FORGOTTEN_ENTRIES: u64 = 32;
-/// The assumed entries of the narrow side of a split.
-const NARROW_ENTRIES: u64 = 4;
 /// A tree counts as idle after so many scans over gaps without a write.
 const IDLE_SCANS: u32 = 4;
 /// The end of an index's name is its partition.
 pub const PARTITION_BITS: u32 = u16::BITS;
-
-/// A reader's snapshot and the number of the tree's state that it holds, or the least of each that a gap is valid for.
-#[derive(Clone, Copy)]
-pub struct Moment {
-    pub snapshot: Timestamp,
-    /// An earlier state may have rows that compaction had removed when the gap was found.
-    pub state: u64,
-}
-
-/// The keys in `start..end`.
-#[derive(Clone)]
-pub struct Gap {
-    start: Vec<u8>,
-    end: Vec<u8>,
-    since: Moment,
-    /// An estimate of the steps that it saves. Only a margin has none.
-    entries: u64,
-    /// Evictions since its last use.
-    age: u32,
-    /// A short scan has stepped over the entries that it saves, and no cut or compaction can have removed them since.
-    is_met: bool,
-}
-
-/// Adjacent gaps that serve a reader, in the direction of its scan.
-pub struct Chain<'a> {
-    pub near: &'a [u8],
-    pub far: &'a [u8],
-    pub entries: u64,
-    /// The first snapshot that all of them serve.
-    pub since: Timestamp,
-    /// One of its gaps is known to save steps, so a seek past it is no waste.
-    pub is_met: bool,
-}
-
-impl Gap {
-    pub fn new(start: &[u8], end: &[u8], since: Moment, entries: u64) -> Gap {
-        Gap { start: start.to_vec(), end: end.to_vec(), since, entries, age: 0, is_met: false }
-    }
-
-    pub fn start(&self) -> &[u8] {
-        &self.start
-    }
-
-    fn is_margin(&self) -> bool {
-        self.entries == 0
-    }
-
-    fn bytes(&self) -> usize {
-        size_of::<Gap>() + self.start.capacity() + self.end.capacity()
-    }
-
-    fn serves(&self, reader: Moment) -> bool {
-        self.since.snapshot <= reader.snapshot && self.since.state <= reader.state
-    }
-
-    /// The order of eviction.
-    fn rank(&self) -> (u64, &[u8]) {
-        // A margin in use saves a step too.
-        (self.entries.max(1).checked_shr(self.age).unwrap_or(0), &self.start)
-    }
-
-    /// Its bounds in the order in which a scan meets them.
-    fn bounds(&self, forward: bool) -> (&[u8], &[u8]) {
-        if forward { (&self.start, &self.end) } else { (&self.end, &self.start) }
-    }
-
-    /// Guesses its entries before and after a key. Serial keys split a gap near one bound again and again.
-    fn entries_around(&self, key: &[u8]) -> (u64, u64) {
-        match common_bytes(&self.start, key).cmp(&common_bytes(key, &self.end)) {
-            Ordering::Greater => (self.entries.min(NARROW_ENTRIES), self.entries),
-            Ordering::Less => (self.entries, self.entries.min(NARROW_ENTRIES)),
-            Ordering::Equal => (self.entries.div_ceil(2), self.entries.div_ceil(2)),
-        }
-    }
-}
-
-/// Makes `bound` the key, or the first possible key after it.
-pub fn set_bound(bound: &mut Vec<u8>, key: &[u8], is_after: bool) {
-    bound.clear();
-    bound.reserve_exact(key.len() + 1);
-    bound.extend_from_slice(key);
-    bound.extend(is_after.then_some(0_u8));
-}
 
 /// The index of the first keys that a scan from this bound can meet.
 pub fn index_at(bound: &[u8], forward: bool) -> u64 {
@@ -130,136 +41,6 @@ pub fn without_partition(index: u64) -> u64 {
     index >> PARTITION_BITS
 }
 
-/// The gaps of one index.
-#[derive(Default)]
-struct IndexGaps {
-    gaps: Vec<Gap>,
-    /// Since the last scan that used a gap.
-    writes: u64,
-    /// Since the last scan that met a dead entry. One that opens behind a gap does not show that the gap still has any.
-    splits: u32,
-}
-
-impl IndexGaps {
-    fn find(&self, key: &[u8]) -> Option<usize> {
-        // A queue is mostly written behind all its gaps.
-        let (_, earlier) = self.gaps.split_last().filter(|(last, _)| key < last.end.as_slice())?;
-        let at = earlier.partition_point(|gap| gap.end.as_slice() <= key);
-        (self.gaps[at].start.as_slice() <= key).then_some(at)
-    }
-
-    /// The gap in which a scan from this bound begins.
-    fn find_from(&self, bound: &[u8], forward: bool) -> Option<usize> {
-        if forward {
-            return self.find(bound);
-        }
-        let at = self.gaps.partition_point(|gap| gap.end.as_slice() < bound);
-        (self.gaps.get(at)?.start.as_slice() < bound).then_some(at)
-    }
-
-    /// Whether a gap begins where the one before it ends.
-    fn is_adjacent(&self, next: usize) -> bool {
-        (1..self.gaps.len()).contains(&next) && self.gaps[next - 1].end == self.gaps[next].start
-    }
-
-    /// The adjacent gaps around one.
-    fn chain(&self, at: usize) -> Range<usize> {
-        let is_break = |next: &usize| !self.is_adjacent(*next);
-        (1..=at).rev().find(is_break).unwrap_or(0)..(at + 1..self.gaps.len()).find(is_break).unwrap_or(self.gaps.len())
-    }
-
-    /// Takes a key out of the gap that has it.
-    fn cut(&mut self, at: usize, key: &[u8]) {
-        // A margin is useful only beside its gap. Otherwise serial inserts would leave a piece between any two keys.
-        let [wants_before, wants_after] = [at, at + 1].map(|next| !self.gaps[at].is_margin() || self.is_adjacent(next));
-        let gap = &mut self.gaps[at];
-        let (before, after) = gap.entries_around(key);
-        gap.is_met = false;
-        let has_before = wants_before && gap.start != key;
-        let has_after = wants_after && gap.end.split_last() != Some((&0, key));
-        if has_before && has_after && self.splits < SPLITS_MAX {
-            let first = Gap::new(&gap.start, key, gap.since, before);
-            set_bound(&mut gap.start, key, true);
-            (gap.entries, self.splits) = (after, self.splits + 1);
-            self.gaps.insert(at, first);
-        } else if has_after && (!has_before || after >= before) {
-            set_bound(&mut gap.start, key, true);
-        } else if has_before {
-            set_bound(&mut gap.end, key, false);
-        } else {
-            self.gaps.remove(at);
-        }
-    }
-
-    /// The chain from `first` on.
-    fn follow(&mut self, first: usize, reader: Moment, forward: bool) -> Option<Chain<'_>> {
-        if !self.gaps[first].serves(reader) {
-            return None;
-        }
-        self.writes = 0;
-        let (mut last, mut entries, mut since, mut is_met) = (first, 0_u64, Timestamp::MIN, false);
-        loop {
-            self.gaps[last].age = 0;
-            entries = entries.saturating_add(self.gaps[last].entries);
-            since = since.max(self.gaps[last].since.snapshot);
-            is_met |= self.gaps[last].is_met;
-            let next = if forward { last + 1 } else { last.wrapping_sub(1) };
-            if !self.is_adjacent(last.max(next)) || !self.gaps[next].serves(reader) {
-                let (near, far) = (self.gaps[first].bounds(forward).0, self.gaps[last].bounds(forward).1);
-                return Some(Chain { near, far, entries, since, is_met });
-            }
-            last = next;
-        }
-    }
-
-    /// Adds a gap in place of what it overlaps.
-    fn add(&mut self, new: Gap) {
-        let from = self.gaps.partition_point(|gap| gap.end <= new.start);
-        let to = self.gaps.partition_point(|gap| gap.start < new.end);
-        let rest = |gap: &Gap, start: &[u8], end: &[u8]| {
-            let entries = gap.entries.saturating_sub(new.entries).max(u64::from(!gap.is_margin()));
-            (start < end).then(|| Gap::new(start, end, gap.since, entries))
-        };
-        let before = self.gaps[from..to].first().and_then(|gap| rest(gap, &gap.start, &new.start));
-        let after = self.gaps[from..to].last().and_then(|gap| rest(gap, &new.end, &gap.end));
-        self.gaps.splice(from..to, before.into_iter().chain([new]).chain(after));
-        self.shorten_chain(from);
-        (self.writes, self.splits) = (0, 0);
-    }
-
-    /// Joins adjacent gaps around one until at most `CHAIN_MAX` are left, besides the margins at their ends.
-    fn shorten_chain(&mut self, at: usize) {
-        let chain = self.chain(at);
-        let from = chain.start + usize::from(self.gaps[chain.start].is_margin());
-        let to = chain.end - usize::from(self.gaps[chain.end - 1].is_margin());
-        for to in (from + CHAIN_MAX + 1..=to).rev() {
-            let first = from + cheapest_join(&self.gaps[from..to]);
-            let second = self.gaps.remove(first + 1);
-            let gap = &mut self.gaps[first];
-            gap.since.snapshot = gap.since.snapshot.max(second.since.snapshot);
-            gap.since.state = gap.since.state.max(second.since.state);
-            gap.is_met |= second.is_met;
-            (gap.end, gap.entries, gap.age) = (second.end, gap.entries.saturating_add(second.entries), 0);
-        }
-    }
-}
-
-/// The first of the two neighbours to join. A reader between their times loses the older one, which matters the less, the more
-/// entries are too new for that reader anyway.
-fn cheapest_join(chain: &[Gap]) -> usize {
-    let loss = |at: &usize| {
-        let (first, second) = (&chain[*at], &chain[at + 1]);
-        let (older, newer) = match first.since.snapshot.cmp(&second.since.snapshot) {
-            Ordering::Less => (first, second),
-            Ordering::Greater => (second, first),
-            Ordering::Equal => return 0,
-        };
-        let later = chain.iter().filter(|gap| gap.since.snapshot > newer.since.snapshot);
-        older.entries.saturating_mul(256) / later.map(|gap| gap.entries).fold(1, u64::saturating_add)
-    };
-    (0..chain.len() - 1).min_by_key(loss).unwrap_or(0)
-}
-
 /// The known dead key ranges of one tree, by index.
 #[derive(Default)]
 pub struct Gaps {
@@ -269,6 +50,7 @@ pub struct Gaps {
     /// At least their memory: it is only counted exactly when it passes the bound.
     bytes: Cell<usize>,
     pub trace: Trace,
+    retention: Rc<Retention>,
     idle_scans: Cell<u32>,
     /// The writes that have passed the filter.
     writes: Cell<u64>,
@@ -280,6 +62,10 @@ fn bit_of(index: u64) -> u64 {
 }
 
 impl Gaps {
+    pub fn new(retention: Rc<Retention>) -> Gaps {
+        Gaps { retention, ..Gaps::default() }
+    }
+
     /// Whether no index has gaps.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -316,24 +102,50 @@ impl Gaps {
         });
     }
 
-    /// The next state gains versions that bypass the active memtable. They lie between the pairs of keys in `spans`, and `touches`
-    /// tells whether any may lie between two other keys.
-    pub fn note_load<'a>(
+    /// The next state gains versions that bypass the active memtable. They lie between the keys of `span`, and `touches`
+    /// tells whether any may lie between two other keys. `version` is their timestamp, if all have the same.
+    fn note_load(
         &self,
-        spans: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
+        span: Option<(&[u8], &[u8])>,
+        version: Option<Timestamp>,
         touches: impl Fn(&[u8], &[u8]) -> bool,
     ) {
-        self.trace.note_load(spans);
-        self.retain(|gap| !touches(&gap.start, &gap.end));
+        self.trace.note_load(span);
+        let undecided = version.and_then(|version| self.undecided(version));
+        self.retain(|gap| !touches(&gap.start, &gap.end) || undecided.is_some_and(|it| gap.take_undecided(it)));
+        self.grow(0);
     }
 
-    /// The same for the versions of a loaded memtable.
+    fn undecided(&self, version: Timestamp) -> Option<Undecided> {
+        let provisional = self.retention.provisional.borrow();
+        (provisional.get(version) == Some(Resolution::Open)).then(|| Undecided::of(version, false, &provisional))
+    }
+
+    /// Forgets the gaps whose undecided versions may have been decided, and shows each to `lost`.
+    pub fn forget_decided(&self, lost: impl Fn(&Gap)) {
+        let provisional = self.retention.provisional.borrow();
+        self.retain(|gap| {
+            let holds = gap.holds(&provisional);
+            if !holds {
+                lost(gap);
+            }
+            holds
+        });
+    }
+
+    /// The rows of an ingested SSTable become readable.
+    pub fn note_ingested(&self, table: &TableMeta) {
+        let span = Some((table.smallest(), table.largest()));
+        self.note_load(span, table.single_provisional(), |first, last| table.overlaps(first, last));
+    }
+
+    /// A loaded memtable is installed.
     pub fn note_bulk(&self, memtable: &Rc<Memtable>) {
         let [mut first, mut last] = [(); 2].map(|()| MemoryCursor::new(memtable.clone()));
         first.seek(&[], Timestamp::MAX);
         last.seek_before(None);
         let span = first.entry().zip(last.entry()).map(|(first, last)| (first.key, last.key));
-        self.note_load(span, |first, last| memtable.touches(first, last));
+        self.note_load(span, memtable.bulk(), |first, last| memtable.touches(first, last));
     }
 
     /// Extends a range over the adjacent gaps in which its ends lie.
@@ -354,7 +166,7 @@ impl Gaps {
     pub fn note_cleanup(&self, ranges: &[(Vec<u8>, Vec<u8>)], horizon_of: impl Fn(&[u8]) -> Timestamp) {
         self.retain(|gap| {
             let is_covered = ranges.iter().any(|(first, last)| *first <= gap.start && gap.end <= *last);
-            if is_covered && gap.since.snapshot <= horizon_of(&gap.start) {
+            if is_covered && gap.condition.is_none() && gap.since.snapshot <= horizon_of(&gap.start) {
                 (gap.entries, gap.is_met) = (0, false);
             }
             true
@@ -363,15 +175,15 @@ impl Gaps {
 
     /// A version of a key is written.
     #[inline]
-    pub fn note_write(&self, key: &[u8]) {
+    pub fn note_write(&self, key: &[u8], version: Timestamp) {
         self.trace.note_write(key);
         if self.may_have(key) {
-            self.cut(key);
+            self.cut(key, version);
         }
     }
 
     #[inline(never)]
-    fn cut(&self, key: &[u8]) {
+    fn cut(&self, key: &[u8], version: Timestamp) {
         self.writes.update(|writes| writes + 1);
         if self.writes.get().is_multiple_of(WRITES_MIN / 2) {
             self.forget_unscanned();
@@ -379,12 +191,17 @@ impl Gaps {
         let mut indexes = self.indexes.borrow_mut();
         let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return };
         self.idle_scans.set(0);
-        index.writes += 1;
+        // The queue is as short as before, and the next poll may come only when the transaction has written all.
+        let undecided = self.undecided(version);
+        index.writes += u64::from(undecided.is_none());
         if let Some(at) = index.find(key) {
             let most = index.gaps[at].bytes() + 2 * key.len();
-            index.cut(at, key);
+            match undecided {
+                Some(version) => index.note_undecided(at, key, version),
+                None => index.cut(at, key),
+            }
             drop(indexes);
-            self.grow(most);
+            self.grow(if undecided.is_some() { 3 * most } else { most });
         }
     }
 
@@ -415,11 +232,12 @@ impl Gaps {
         self.grow(most);
     }
 
-    /// Adds the gaps that a scan has found, without the keys that were written while it was open.
+    /// Adds the gaps that a scan has found, without the keys that were written while it was open. Some may no longer hold.
     ///
     /// The known gaps are not cut again. They have had those writes, or come from a later scan that found the keys dead.
     pub fn add_found<'a>(&self, found: impl Iterator<Item = Gap>, missed: impl Iterator<Item = &'a [u8]>) {
-        let mut missed = missed.peekable();
+        let (mut missed, provisional) = (missed.peekable(), self.retention.provisional.borrow());
+        let found = found.filter_map(|mut gap| gap.holds(&provisional).then_some(gap));
         if missed.peek().is_none() {
             return found.for_each(|gap| self.add(gap));
         }
@@ -443,10 +261,12 @@ impl Gaps {
     }
 
     /// If the key lies in a gap for this reader, calls `pass` with the chain from that gap on.
-    pub fn follow(&self, key: &[u8], reader: Moment, forward: bool, pass: impl FnOnce(Chain<'_>)) -> bool {
+    pub fn follow(&self, key: &[u8], reader: &Reader, forward: bool, pass: impl FnOnce(Chain<'_>)) -> bool {
         let mut indexes = self.indexes.borrow_mut();
         let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return false };
-        let found = index.find(key).and_then(|first| index.follow(first, reader, forward));
+        let found = index
+            .find(key)
+            .and_then(|first| index.follow(first, reader, &self.retention.provisional.borrow(), forward));
         let Some(chain) = found else { return false };
         pass(chain);
         index.splits = 0;
@@ -458,27 +278,32 @@ impl Gaps {
     pub fn next_after<T>(
         &self,
         key: &[u8],
-        reader: Moment,
+        reader: &Reader,
         look: impl FnOnce(&[u8], Option<Chain<'_>>) -> T,
     ) -> Option<T> {
         let mut indexes = self.indexes.borrow_mut();
         let index = indexes.get_mut(&head_of(key, 0))?;
         let at = index.gaps.partition_point(|gap| gap.start.as_slice() <= key);
         if index.gaps.get(at)?.start.split_last() == Some((&0, key))
-            && let Some(chain) = index.follow(at, reader, true)
+            && let Some(chain) = index.follow(at, reader, &self.retention.provisional.borrow(), true)
         {
             return Some(look(chain.near, Some(chain)));
         }
         Some(look(&index.gaps[at].start, None))
     }
 
-    /// If a scan from this bound begins in a gap for this reader: the far bound and the entries of the adjacent gaps from there on.
-    pub fn follow_from(&self, bound: &[u8], reader: Moment, forward: bool) -> Option<(Vec<u8>, u64)> {
+    /// If a scan from this bound begins in a gap for this reader: what `pass` makes of the chain from there on.
+    pub fn follow_from<T>(
+        &self,
+        bound: &[u8],
+        reader: &Reader,
+        forward: bool,
+        pass: impl FnOnce(Chain<'_>) -> T,
+    ) -> Option<T> {
         let name = Some(index_at(bound, forward)).filter(|name| self.filter.get() & bit_of(*name) != 0)?;
         let mut indexes = self.indexes.borrow_mut();
         let index = indexes.get_mut(&name)?;
-        let chain = index.follow(index.find_from(bound, forward)?, reader, forward)?;
-        Some((chain.far.to_vec(), chain.entries))
+        index.follow(index.find_from(bound, forward)?, reader, &self.retention.provisional.borrow(), forward).map(pass)
     }
 
     /// Counts a scan that used gaps, and tells whether several have run since the last write to an index with gaps.
@@ -528,8 +353,12 @@ impl Gaps {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::index_gaps::Moment, *};
     use crate::{base::ids::StorageId, storage::lsm::tests::row_key};
+
+    fn has(gaps: &Gaps, key: &[u8], moment: Moment) -> bool {
+        gaps.follow(key, &Reader { moment, own: Rc::new([]) }, true, |_| ())
+    }
 
     #[test]
     fn memory_is_bounded_and_a_gap_in_use_stays() {
@@ -538,12 +367,12 @@ mod tests {
         gaps.add(Gap::new(&key(0), &key(5), now, 1000));
         for number in 1..10_000 {
             gaps.add(Gap::new(&key(10 * number), &key(10 * number + 5), now, 10));
-            gaps.note_write(&key(10 * number + 2));
-            assert!(gaps.follow(&key(1), now, true, |_| ()));
+            gaps.note_write(&key(10 * number + 2), Timestamp(2));
+            assert!(has(&gaps, &key(1), now));
         }
         gaps.retain(|_| true);
         assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.bytes.get()));
-        (0..WRITES_MAX + WRITES_MIN).for_each(|_| gaps.note_write(&key(7)));
+        (0..WRITES_MAX + WRITES_MIN).for_each(|_| gaps.note_write(&key(7), Timestamp(2)));
         assert!(!gaps.may_have(&key(1)));
     }
 
@@ -580,8 +409,8 @@ mod tests {
             let gaps = Gaps::default();
             (0..16).for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries)));
             for write in 0..2 * WRITES_MIN {
-                gaps.note_write(&key(write, 7));
-                assert!(!is_polled || gaps.follow(&key(write, 1), now, true, |_| ()));
+                gaps.note_write(&key(write, 7), Timestamp(2));
+                assert!(!is_polled || has(&gaps, &key(write, 1), now));
             }
             assert_eq!(gaps.may_have(&key(0, 1)), stay, "{entries} entries");
         }

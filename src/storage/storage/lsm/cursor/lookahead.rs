@@ -41,17 +41,11 @@ async fn look_ahead(engine: &Engine, Lookahead { range, direction, rows, deleted
     }
     let is_past_deleted = |key: &[u8]| deleted.as_deref().is_none_or(|it| if forward { it < key } else { key < it });
     let (mut cursor, mut loads) = (Cursor::new(engine, View::at(Timestamp::MAX), range, direction, 0), 0);
-    // It ends at an undecided version: those of a large transaction form no gap, and do not count as steps.
-    cursor.has_passed_newer = false;
+    let last_decision = || engine.options.retention.provisional.borrow().last_decision();
+    let began_after = last_decision();
     while cursor.progress.found < ROWS_MAX && cursor.progress.skipped < STEPS_MAX && loads < LOADS_MAX {
         cursor.pause_at = cursor.progress.skipped + SLICE_STEPS;
         match cursor.try_next()? {
-            _ if cursor.has_passed_newer => {
-                if deleted.is_some() {
-                    engine.cleanup.watches.note_blocked(&cursor.scan());
-                }
-                break;
-            }
             Step::End => break,
             Step::Entry if cursor.progress.found >= rows && is_past_deleted(cursor.key()) => break,
             Step::Load if !cursor.must_pause() => {
@@ -59,6 +53,13 @@ async fn look_ahead(engine: &Engine, Lookahead { range, direction, rows, deleted
                 loads += 1;
             }
             Step::Load | Step::Entry => engine.env.yield_if_needed().await,
+        }
+    }
+    // The rows under undecided tombstones are in no gap, so no lost gap would tell of their commit.
+    if cursor.progress.has_undecided {
+        engine.cleanup.watches.note_blocked(&cursor.scan());
+        if last_decision() > began_after {
+            engine.cleanup.watches.note_decision();
         }
     }
     Ok(())

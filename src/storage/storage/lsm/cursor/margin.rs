@@ -2,7 +2,8 @@
 //! seeks behind the gap at once, and does not stop at its first dead entry.
 
 use super::{
-    gaps::{Gap, Moment, index_at},
+    gaps::index_at,
+    index_gaps::{Gap, Moment},
     sources::{Range, merge_of},
 };
 use crate::base::{

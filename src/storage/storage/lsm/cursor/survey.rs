@@ -5,18 +5,18 @@
 //! the runs are discarded.
 
 use super::STEPS_PER_SEEK;
-use super::gaps::{Chain, Gap, Gaps, Moment, set_bound};
+use super::index_gaps::{Chain, Gap, Moment, Reader, set_bound};
 use super::margin::{Margins, bound_of};
-use super::{sources::is_beyond, trace::Trace};
+use super::progress::{Dead, Progress};
+use super::undecided::Condition;
+use super::{gaps::Gaps, sources::is_beyond, trace::Trace, watches::ROWS_MAX};
 use crate::base::{key::successor, time::Timestamp};
-use crate::storage::lsm::{arena::Mark, head::head_of, memtable::Memtable, spare::Spare, version::Snapshot};
+use crate::storage::lsm::{
+    arena::Mark, head::head_of, memtable::Memtable, retention::View, spare::Spare, version::Snapshot,
+};
 use std::ops::{Bound, Range};
 use std::rc::Rc;
 
-/// Until it has found so many rows a scan may be the poll of a queue, for which even short runs count.
-const SHORT_SCAN_ROWS: u64 = 256;
-/// The same while two thirds of its entries are dead. A tree has room for a gap after each of so many rows.
-const SPARSE_SCAN_ROWS: u64 = 1024;
 /// A run of so many entries is worth a gap in any scan.
 const LONG_RUN_ENTRIES: u64 = 32;
 /// Among the first rows, the runs between two rows become gaps at once if they have so many.
@@ -31,24 +31,12 @@ const FEW_GAPS: usize = 128;
 const BOUND_BYTES_MAX: usize = 32 << 10;
 /// Among its first rows a scan has more room, so that one poll records all runs of a short queue with long keys.
 const POLL_BOUND_BYTES_MAX: usize = 96 << 10;
-const POLL_ROWS: u64 = 128;
+/// So often in a scan, a long stretch without undecided versions ends a run that has some.
+const BREAKS_MAX: u32 = 8;
 /// So many concurrent writes are cut out, and four more for each entry of the runs.
 const REPLAYED_WRITES: usize = 64;
 /// Larger buffers are not reused.
 const SPARE_BYTES_MAX: usize = 8 << 10;
-
-/// How far a cursor has come.
-#[derive(Clone, Copy, Default)]
-pub struct Progress {
-    /// Old versions, aborted ones and tombstones passed.
-    pub skipped: u64,
-    /// Entries given.
-    pub found: u64,
-    /// The estimated entries of the gaps that were passed.
-    pub saved: u64,
-    /// Seeks from a row to the end of the gap behind it. They meet no dead entry, but a cleanup would save them.
-    pub jumps: u64,
-}
 
 /// What a scan has added to the gaps.
 #[derive(Default)]
@@ -70,26 +58,11 @@ enum NextGap {
     None,
 }
 
-impl Progress {
-    pub fn is_short(self) -> bool {
-        self.found <= SHORT_SCAN_ROWS || self.found <= SPARSE_SCAN_ROWS && self.dead() >= 2 * self.found
-    }
-
-    /// Whether the gaps are joined to the rows before them. A tree has no room for a margin after each row of a longer scan.
-    fn takes_margins(self) -> bool {
-        (1..=SHORT_SCAN_ROWS).contains(&self.found)
-    }
-
-    fn dead(self) -> u64 {
-        self.skipped.saturating_add(self.saved)
-    }
-}
-
 /// A finished run. Its bounds are in `Runs::bounds`.
 struct Run {
     start: Range<usize>,
     end: Range<usize>,
-    since: Timestamp,
+    dead: Dead,
     entries: u64,
     /// The estimated entries of the gaps within it.
     spanned: u64,
@@ -101,6 +74,10 @@ struct Run {
 #[derive(Default)]
 pub struct Runs {
     finished: Vec<Run>,
+    /// So many of them are gaps already.
+    recorded: usize,
+    /// The entries of the runs since the last row, or since the last try to record them.
+    fresh_entries: u64,
     bounds: Vec<u8>,
     /// The current run: the bound at which it began, and its last key or its far bound.
     near: Vec<u8>,
@@ -109,8 +86,12 @@ pub struct Runs {
     follows_gap: bool,
     /// The estimated entries of the gaps within it, if there are any. Without keys, `far` is the bound of the last.
     spanned: Option<u64>,
-    since: Timestamp,
+    dead: Dead,
     skipped_before: u64,
+    /// The entries that were skipped before its last undecided version.
+    undecided_at: u64,
+    /// See [`BREAKS_MAX`].
+    breaks: u32,
     /// No entry lies between the cursor's origin and the current run.
     is_at_origin: bool,
     /// The near bound of the run or gap that had the cursor's very first entry.
@@ -132,8 +113,19 @@ fn push_bound(bounds: &mut Vec<u8>, bound: &[u8]) -> Range<usize> {
 impl Runs {
     fn begin(&mut self, skipped: u64, follows_gap: bool, is_at_origin: bool) {
         (self.is_at_origin, self.spanned) = (is_at_origin, None);
-        (self.has_keys, self.follows_gap, self.since, self.skipped_before) =
-            (false, follows_gap, Timestamp::MIN, skipped);
+        (self.has_keys, self.follows_gap, self.dead, self.skipped_before) =
+            (false, follows_gap, Dead::default(), skipped);
+    }
+
+    /// Whether a new run should begin with this key. A decision ends the whole gap of an undecided version, so other keys keep out of it.
+    fn breaks_at(&mut self, key: &[u8], is_undecided: bool, skipped: u64) -> bool {
+        let differs = match self.dead.undecided {
+            None => is_undecided,
+            Some(_) => !is_undecided && self.breaks < BREAKS_MAX && skipped >= self.undecided_at + LONG_RUN_ENTRIES,
+        };
+        let breaks = differs && self.has_keys && self.has_room() && self.far != key;
+        self.breaks += u32::from(breaks && !is_undecided);
+        breaks
     }
 
     /// Ends the current run at the bound in `far`.
@@ -143,11 +135,13 @@ impl Runs {
         let entries = progress.skipped - self.skipped_before + u64::from(self.follows_gap && meets_gap);
         let saves_steps = entries > 1 || progress.found == 0 || self.follows_gap || meets_gap;
         let is_wanted = entries >= LONG_RUN_ENTRIES || progress.is_short() && saves_steps;
-        let has_room = self.has_room() || progress.found <= POLL_ROWS && self.bounds.len() < POLL_BOUND_BYTES_MAX;
+        let has_room = self.has_room() || progress.found <= ROWS_MAX && self.bounds.len() < POLL_BOUND_BYTES_MAX;
         if is_wanted && start < end && has_room {
             let [start, end] = [start, end].map(|bound| push_bound(&mut self.bounds, bound));
             let spanned = self.spanned.unwrap_or(0);
-            self.finished.push(Run { start, end, since: self.since, entries, spanned, rows: progress.found });
+            let follows_row = self.finished.last().is_none_or(|last| last.rows < progress.found);
+            self.fresh_entries = entries + if follows_row { 0 } else { self.fresh_entries };
+            self.finished.push(Run { start, end, dead: self.dead, entries, spanned, rows: progress.found });
             if self.is_at_origin {
                 self.first = Some(self.near.clone());
             }
@@ -158,7 +152,8 @@ impl Runs {
     fn span(&mut self, chain: &Chain<'_>) {
         set_bound(&mut self.far, chain.far, false);
         self.spanned = Some(self.spanned.unwrap_or(0).saturating_add(chain.entries));
-        (self.has_keys, self.since) = (false, self.since.max(chain.since));
+        self.has_keys = false;
+        self.dead.add(Dead { since: chain.since, undecided: chain.undecided });
     }
 
     /// A key of each gap and margin that the scan may add, except the margin at its origin.
@@ -171,9 +166,11 @@ impl Runs {
         self.bounds.len() < BOUND_BYTES_MAX
     }
 
-    fn gap_of(&self, run: &Run, reader: Moment) -> Gap {
+    fn gap_of(&self, run: &Run, reader: &Reader) -> Gap {
         let (start, end) = (&self.bounds[run.start.clone()], &self.bounds[run.end.clone()]);
-        Gap::new(start, end, Moment { snapshot: run.since, ..reader }, run.entries.saturating_add(run.spanned))
+        let since = Moment { snapshot: run.dead.since, ..reader.moment };
+        let condition = run.dead.undecided.map(|versions| Condition::new(versions, &reader.own));
+        Gap { condition, ..Gap::new(start, end, since, run.entries.saturating_add(run.spanned)) }
     }
 
     /// Extends the gaps back to the rows before them, so that the next scan can seek from those rows. These margins come from
@@ -197,6 +194,7 @@ impl Runs {
 
     /// Forgets the scan, and returns the bytes of the buffers for keys.
     fn clear(&mut self) -> usize {
+        (self.recorded, self.fresh_entries, self.breaks) = (0, 0, 0);
         self.finished.clear();
         self.met.clear();
         self.versioned.clear();
@@ -207,7 +205,7 @@ impl Runs {
 
 /// Records the dead key ranges that one cursor passes, and looks up the known ones.
 pub struct Survey {
-    reader: Moment,
+    reader: Reader,
     /// The end of the active memtable when the cursor was opened.
     opened_at: Mark,
     /// The number of the last write before that.
@@ -223,8 +221,9 @@ pub struct Survey {
 
 impl Survey {
     #[inline]
-    pub fn new(snapshot: Timestamp, trace: &Trace, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
-        let (reader, last_write) = (Moment { snapshot, state: trace.state() }, trace.last_write());
+    pub fn new(view: &View, trace: &Trace, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
+        let moment = Moment { snapshot: view.snapshot, state: trace.state() };
+        let (reader, last_write) = (Reader { moment, own: view.own.clone() }, trace.last_write());
         let (opened_at, next_gap) = (active.end(), NextGap::None);
         Survey {
             reader,
@@ -251,64 +250,75 @@ impl Survey {
             return None;
         }
         self.next_gap = NextGap::Unknown;
-        let (far, entries) = gaps.follow_from(&bound_of(origin, self.forward)?, self.reader, self.forward)?;
+        let far = gaps.follow_from(&bound_of(origin, self.forward)?, &self.reader, self.forward, |chain| {
+            progress.pass(&chain);
+            chain.far.to_vec()
+        })?;
         let runs = self.runs.insert(self.spare.dead_runs());
         set_bound(&mut runs.near, &far, false);
         runs.begin(0, true, false);
-        (self.is_in_run, self.is_at_origin, progress.saved) = (true, false, entries);
+        (self.is_in_run, self.is_at_origin) = (true, false);
         Some(std::mem::replace(origin, if self.forward { Bound::Included(far) } else { Bound::Excluded(far) }))
     }
 
-    /// The cursor passes a key that is dead from `since` on. Going forward, [`Survey::stop_at`] may still take that back.
+    /// The cursor passes a dead key. Going forward, [`Survey::stop_at`] may still take that back.
     /// `progress` does not count the key yet.
-    pub fn pass(&mut self, key: &[u8], since: Timestamp, progress: Progress) {
+    pub fn pass(&mut self, key: &[u8], dead: Dead, progress: Progress) {
         self.stop_at_other_index(key, progress);
         let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
         if !std::mem::replace(&mut self.is_in_run, true) {
             set_bound(&mut runs.near, key, !self.forward);
             runs.begin(progress.skipped, false, std::mem::take(&mut self.is_at_origin));
+        } else if runs.breaks_at(key, dead.undecided.is_some(), progress.skipped) {
+            set_bound(&mut runs.far, key, !self.forward);
+            runs.finish(self.forward, progress, true);
+            std::mem::swap(&mut runs.near, &mut runs.far);
+            runs.begin(progress.skipped, true, false);
         }
         set_bound(&mut runs.far, key, false);
-        (runs.has_keys, runs.since) = (true, runs.since.max(since));
+        runs.has_keys = true;
+        runs.dead.add(dead);
+        if dead.undecided.is_some() {
+            runs.undecided_at = progress.skipped;
+        }
     }
 
     /// The cursor has come to a key that is live, or may be for a later reader.
     #[inline]
-    pub fn stop_at(&mut self, key: &[u8], progress: Progress) {
+    pub fn stop_at(&mut self, key: &[u8], progress: Progress, gaps: &Gaps, active: &Memtable) {
         self.is_at_origin = false;
         if self.is_in_run {
             self.end_run(progress, |last| last != key);
+            self.record_early(progress.found, gaps, active);
         }
     }
 
-    /// The same for a row that the cursor gives. Its reader may then wait for long, and writes may cost the scan its runs. So long
-    /// runs before that row become gaps at once.
+    /// After a row its reader may wait for long, and writes may cost the scan its runs. So long ones become gaps at once.
     #[inline]
-    pub fn stop_at_row(&mut self, key: &[u8], progress: Progress, gaps: &Gaps, active: &Memtable) {
-        self.is_at_origin = false;
-        if self.is_in_run {
-            self.end_run(progress, |last| last != key);
-            self.publish_last_runs(progress.found, gaps, active);
+    fn record_early(&mut self, rows: u64, gaps: &Gaps, active: &Memtable) {
+        if let Some(mut runs) = self.runs.take_if(|runs| runs.fresh_entries >= EARLY_ENTRIES && rows < ROWS_MAX) {
+            self.record(&mut runs, None, gaps, active);
+            self.runs = Some(runs);
         }
     }
 
-    #[inline(never)]
-    fn publish_last_runs(&self, rows: u64, gaps: &Gaps, active: &Memtable) {
-        let Some(runs) = self.runs.as_ref().filter(|_| rows < POLL_ROWS) else { return };
-        let last = &runs.finished[runs.finished.partition_point(|run| run.rows < rows)..];
-        let entries = last.iter().map(|run| run.entries).sum();
-        let starts = last.iter().map(|run| &runs.bounds[run.start.clone()]);
-        if entries >= EARLY_ENTRIES
-            && let Some(first) = self.first_missed(&gaps.trace, active, starts, entries)
-        {
-            let missed = active.since(first).map(|written| written.key);
-            gaps.add_found(last.iter().map(|run| runs.gap_of(run, self.reader)), missed);
-        }
+    /// Adds the runs that are no gaps yet, and a margin. False if the cursor may have missed writes that it cannot cut out of them.
+    fn record(&self, runs: &mut Runs, margin: Option<Gap>, gaps: &Gaps, active: &Memtable) -> bool {
+        runs.fresh_entries = 0;
+        let (new, starts) =
+            (&runs.finished[runs.recorded..], runs.starts().chain(margin.as_ref().map(|it| &it.start[..])));
+        let entries = runs.finished.iter().map(|run| run.entries).sum();
+        let Some(first) = self.first_missed(&gaps.trace, active, starts, entries) else { return false };
+        let missed = active.since(first).map(|written| written.key);
+        gaps.add_found(new.iter().map(|run| runs.gap_of(run, &self.reader)).chain(margin), missed);
+        runs.recorded = runs.finished.len();
+        true
     }
 
     fn stop_at_other_index(&mut self, key: &[u8], progress: Progress) {
         if self.runs.as_ref().is_some_and(|runs| head_of(&runs.near, 0) != head_of(key, 0)) {
-            self.stop_at(key, progress);
+            self.is_at_origin = false;
+            self.end_run(progress, |last| last != key);
         }
     }
 
@@ -337,9 +347,9 @@ impl Survey {
             return false;
         }
         self.stop_at_other_index(key, *progress);
-        gaps.follow(key, self.reader, self.forward, |chain| {
-            let Chain { near, far, entries, is_met, .. } = chain;
-            progress.saved = progress.saved.saturating_add(entries);
+        gaps.follow(key, &self.reader, self.forward, |chain| {
+            let Chain { near, far, is_met, .. } = chain;
+            progress.pass(&chain);
             let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
             if !is_met && progress.takes_margins() && runs.has_room() {
                 runs.met.push(push_bound(&mut runs.bounds, near.min(far)));
@@ -380,7 +390,7 @@ impl Survey {
             return false;
         }
         self.next_gap = NextGap::None;
-        let (reader, is_short) = (self.reader, progress.is_short());
+        let (reader, is_short) = (&self.reader, progress.is_short());
         let look = |start: &[u8], chain: Option<Chain<'_>>| {
             if is_beyond(limit, start, true) {
                 return false;
@@ -394,7 +404,8 @@ impl Survey {
             set_bound(&mut runs.near, chain.far, false);
             runs.begin(progress.skipped, true, false);
             (self.is_in_run, self.next_gap) = (true, NextGap::Unknown);
-            (progress.saved, progress.jumps) = (progress.saved.saturating_add(chain.entries), progress.jumps + 1);
+            progress.pass(&chain);
+            progress.jumps += 1;
             true
         };
         is_short && gaps.may_have(key) && gaps.next_after(key, reader, look) == Some(true)
@@ -435,28 +446,27 @@ impl Survey {
         self.end_run(progress, |_| has_ended);
         let Some(mut runs) = self.runs.take() else { return Recorded::default() };
         if progress.dead() < progress.found {
-            runs.finished.retain(|run| run.entries >= LONG_RUN_ENTRIES || run.rows == 0 && progress.is_short());
+            let is_wanted = |run: &Run| run.entries >= LONG_RUN_ENTRIES || run.rows == 0 && progress.is_short();
+            runs.finished.extract_if(runs.recorded.., |run| !is_wanted(run)).for_each(drop);
         }
         let entries: u64 = runs.finished.iter().map(|run| run.entries).sum();
         let known = (progress.saved == 0 && entries > 0).then(|| gaps.count_in(head_of(&runs.near, 0)));
         // Scans at random places would fill an index with small gaps that no scan meets again.
         let takes_small = known.is_none_or(|known| known < FEW_GAPS);
         let first = runs.first.take().filter(|_| takes_small && progress.is_short());
-        let margins = Margins { snapshot, state: self.reader.state, spare: &self.spare };
+        let margins = Margins { snapshot, state: self.reader.moment.state, spare: &self.spare };
         let margin = first.and_then(|first| margins.at_origin(origin, &first, self.forward));
         let has_margins = margin.is_some() || progress.takes_margins() && runs.met.len() + runs.versioned.len() > 0;
         let mut recorded = Recorded::default();
         if entries >= NEW_ENTRIES_MIN || takes_small && (entries > 0 || has_margins) {
-            let starts = runs.starts().chain(margin.as_ref().map(Gap::start));
-            if let Some(first) = self.first_missed(&gaps.trace, &snapshot.active, starts, entries) {
-                let missed = snapshot.active.since(first).map(|written| written.key);
-                gaps.add_found(runs.finished.iter().map(|run| runs.gap_of(run, self.reader)).chain(margin), missed);
+            if self.record(&mut runs, margin, gaps, &snapshot.active) {
                 if progress.takes_margins() {
                     runs.join_to_rows(gaps, &margins);
                 }
                 (recorded.entries, recorded.are_first) = (entries, known == Some(0));
             } else {
-                let early: u64 = runs.finished.iter().filter(|run| run.rows < POLL_ROWS).map(|run| run.entries).sum();
+                let lost = runs.finished[runs.recorded..].iter().filter(|run| run.rows < ROWS_MAX);
+                let early: u64 = lost.map(|run| run.entries).sum();
                 recorded.is_discarded = early >= if known == Some(0) { NEW_ENTRIES_MIN } else { LONG_RUN_ENTRIES };
             }
         }
@@ -479,6 +489,6 @@ impl Survey {
             return Some(active.end());
         }
         let are_few = || active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none();
-        (trace.is_traced(self.reader.state) && are_few()).then_some(self.opened_at)
+        (trace.is_traced(self.reader.moment.state) && are_few()).then_some(self.opened_at)
     }
 }

@@ -3,7 +3,7 @@
 //! Mostly none went to the tables that it has read. Otherwise they are in the active memtable of its state, unless the tree has
 //! switched memtables or taken a load since.
 
-use crate::storage::lsm::head::head_of;
+use crate::storage::lsm::head::storage_of;
 use std::cell::Cell;
 
 /// Storages are numbered serially, so few that are in use share a slot.
@@ -19,11 +19,6 @@ pub struct Trace {
     writes: Cell<u64>,
     /// The number of the last one to each storage.
     last_writes: Box<[Cell<u64>; SLOTS]>,
-}
-
-#[inline]
-fn storage_of(key: &[u8]) -> usize {
-    (head_of(key, 0) >> u32::BITS) as usize
 }
 
 impl Default for Trace {
@@ -53,7 +48,7 @@ impl Trace {
 
     /// False if the storage of this key has gained no version after the write of that number.
     pub fn may_be_written(&self, key: &[u8], after: u64) -> bool {
-        self.last_writes[storage_of(key) % SLOTS].get() > after
+        self.last_writes[storage_of(key).0 as usize % SLOTS].get() > after
     }
 
     /// The tree has other memtables or SSTables now.
@@ -66,21 +61,21 @@ impl Trace {
 
     #[inline]
     pub(super) fn note_write(&self, key: &[u8]) {
-        self.note_storage(storage_of(key));
+        self.note_storage(storage_of(key).0);
     }
 
-    /// The next state gains versions between these pairs of keys, which bypass the active memtable.
-    pub(super) fn note_load<'a>(&self, spans: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) {
+    /// The next state gains versions between two keys, which bypass the active memtable. `None` if they cannot be read yet.
+    pub(super) fn note_load(&self, span: Option<(&[u8], &[u8])>) {
         self.traced_state.set(self.state.get() + 1);
-        for (first, last) in spans {
-            (storage_of(first)..=storage_of(last)).take(SLOTS).for_each(|storage| self.note_storage(storage));
+        if let Some((first, last)) = span {
+            (storage_of(first).0..=storage_of(last).0).take(SLOTS).for_each(|storage| self.note_storage(storage));
         }
     }
 
     #[inline]
-    fn note_storage(&self, storage: usize) {
+    fn note_storage(&self, storage: u32) {
         self.writes.update(|writes| writes + 1);
-        self.last_writes[storage % SLOTS].set(self.writes.get());
+        self.last_writes[storage as usize % SLOTS].set(self.writes.get());
     }
 }
 
@@ -95,7 +90,7 @@ mod tests {
             let trace = Trace::default();
             trace.note_write(&row_key(1, 0));
             let before = trace.last_write();
-            trace.note_load([(&row_key(first, 0)[..], &row_key(last, 0)[..])]);
+            trace.note_load(Some((&row_key(first, 0), &row_key(last, 0))));
             assert_eq!(Vec::from_iter((1..=6).filter(|it| trace.may_be_written(&row_key(*it, 9), before))), written);
         }
     }

@@ -5,7 +5,8 @@
 //!
 //! Watches only choose where to look: no result depends on them.
 
-use super::gaps::{PARTITION_BITS, index_at, set_bound, without_partition};
+use super::gaps::{PARTITION_BITS, index_at, without_partition};
+use super::index_gaps::{Gap, set_bound};
 use super::{Direction, Range, survey::Recorded};
 use crate::base::key::prefix_end;
 use crate::env::signal::Signal;
@@ -67,7 +68,7 @@ struct Watch {
     /// The deletes that no scan has met, and the farthest of their keys.
     deletes: u32,
     deleted: Vec<u8>,
-    /// The lookahead for some deletes has ended at an undecided version, and must run again after the next decision.
+    /// A lookahead has passed an undecided version, and must run again after the next decision.
     is_blocked: bool,
     wants_more: bool,
     /// Since the last poll.
@@ -196,7 +197,7 @@ impl Watches {
         }
     }
 
-    /// The lookahead for some deletes has ended at an undecided version.
+    /// A lookahead has passed an undecided version.
     pub(super) fn note_blocked(&self, scan: &Scan<'_>) {
         let mut watches = self.watches.borrow_mut();
         if let Some(place) = scan.place_in(&watches) {
@@ -209,6 +210,18 @@ impl Watches {
         for watch in self.watches.borrow_mut().iter_mut().filter(|watch| watch.is_blocked) {
             (watch.is_blocked, watch.deletes) = (false, watch.deletes.max(DELETES_MIN));
             self.wanted.set();
+        }
+    }
+
+    /// A decision has ended a gap.
+    pub fn note_lost(&self, gap: &Gap) {
+        let index = without_partition(head_of(&gap.start, 0));
+        for watch in self.watches.borrow_mut().iter_mut().filter(|it| it.index == index) {
+            let (near, far) = gap.bounds(watch.forward);
+            if watch.overlaps(near, far) {
+                watch.wants_more = true;
+                self.wanted.set();
+            }
         }
     }
 

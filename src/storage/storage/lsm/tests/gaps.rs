@@ -202,6 +202,28 @@ fn writes_flushes_and_loads_of_other_tables_do_not_cost_a_slow_scan_its_gaps() {
     }
 }
 
+#[test]
+fn a_slow_scan_records_a_long_run_at_a_row_that_has_a_newer_version() {
+    for (direction, is_open) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, true), (direction, false)]) {
+        simulated(|env| async move {
+            let (lsm, all) = (open(&env, &Options::new("/lsm", 64 << 20)).await, index_of(&row_key(1, 0)));
+            write_rows(&lsm, 1, 0..1001, Some(b"job"), 2);
+            [0..500, 501..1001].into_iter().for_each(|rows| write_rows(&lsm, 1, rows, None, 3));
+            if is_open {
+                lsm.engine().options.retention.provisional.borrow_mut().set(Timestamp(4), Resolution::Open);
+            }
+            write_rows(&lsm, 1, 500..501, Some(b"taken"), 4);
+            let range = (Bound::Included(all.start.clone()), Bound::Excluded(all.end.clone()));
+            let mut slow = lsm.cursor(View::at(Timestamp(3)), range, direction);
+            assert!(slow.next().await.unwrap());
+            let (job, steps) = poll(&lsm, 4, all, direction).await;
+            assert!(job == Some(row_key(1, 500)) && steps <= 3, "{direction:?}, {is_open}: {steps} steps");
+            drop(slow);
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
 /// New jobs with random keys split the gap of the earlier ones, so a purge leaves hundreds of runs between gaps.
 #[test]
 fn one_poll_records_a_purge_among_many_gaps_whatever_the_keys() {
@@ -333,8 +355,10 @@ struct Model {
     now: u64,
     /// The committed rows at the last few times.
     states: VecDeque<(u64, Rows)>,
-    /// The version and the writes of the open transaction.
-    open: Option<(Timestamp, Rows)>,
+    /// The versions and the writes of two open transactions.
+    open: [Vec<(Timestamp, Rows)>; 2],
+    /// A scan of one of them, which records its runs later.
+    abandoned: Option<Cursor>,
     /// Suspended scans, with the values that they still owe.
     scans: Vec<(Cursor, VecDeque<Vec<u8>>)>,
     /// The control: writes go to the memtable without cutting gaps.
@@ -357,10 +381,16 @@ impl Model {
         first..first + 1 + self.random.below(most)
     }
 
-    fn writes(&mut self) -> Rows {
+    /// The rows that the open transactions have written, except one.
+    fn locked(&self, except: Option<usize>) -> impl Iterator<Item = u64> {
+        let others = self.open.iter().enumerate().filter(move |(number, _)| Some(*number) != except);
+        others.flat_map(|(_, versions)| versions).flat_map(|(_, writes)| writes.keys().copied())
+    }
+
+    fn writes(&mut self, writer: Option<usize>) -> Rows {
         let is_live = self.random.one_in(2);
         let rows = self.rows(if is_live { 6 } else { 25 });
-        let free = rows.filter(|row| self.open.as_ref().is_none_or(|(_, locked)| !locked.contains_key(row)));
+        let free = rows.filter(|row| self.locked(writer).all(|locked| locked != *row));
         free.map(|row| (row, is_live.then(|| format!("{row} {}", self.now).into_bytes()))).collect()
     }
 
@@ -381,22 +411,31 @@ impl Model {
         self.lsm.engine().options.retention.horizon.set(Timestamp(self.states.back().unwrap().0));
     }
 
-    fn resolve(&self, version: Timestamp, resolution: Resolution) {
-        self.lsm.engine().options.retention.provisional.borrow_mut().set(version, resolution);
+    /// Commits a transaction, or rolls it back, perhaps only to a savepoint.
+    fn decide(&mut self, number: usize) {
+        let (at, commits) = (self.tick(), self.random.one_in(2));
+        let kept = if commits { 0 } else { self.random.below(self.open[number].len() as u64) };
+        let (versions, writes): (Vec<_>, Vec<_>) = self.open[number].drain(kept as usize..).unzip();
+        let resolution = if commits { Resolution::Committed(at) } else { Resolution::Aborted };
+        self.lsm.engine().options.retention.provisional.borrow_mut().set_all(&versions, resolution);
+        // A follower's tree gets no notice.
+        if self.random.one_in(2) {
+            self.lsm.note_decisions();
+        }
+        if commits {
+            self.commit(writes.into_iter().flatten().collect());
+        }
     }
 
-    /// Ends the open transaction, or begins one that spills, loads in bulk or arrives as SSTables.
+    /// A transaction ends, spills, loads in bulk or arrives as SSTables.
     async fn transact(&mut self, env: &Env) {
-        let at = self.tick();
-        match self.open.take() {
-            Some((version, _)) if self.random.one_in(2) => return self.resolve(version, Resolution::Aborted),
-            Some((version, writes)) => {
-                self.resolve(version, Resolution::Committed(at));
-                return self.commit(writes);
-            }
-            None => self.resolve(at, Resolution::Open),
+        let number = self.random.below(2) as usize;
+        if !self.open[number].is_empty() && self.random.one_in(2) {
+            return self.decide(number);
         }
-        let (writes, mut bulk, mut pack) = (self.writes(), Bulk::new(at), Pack::default());
+        let at = self.tick();
+        self.lsm.engine().options.retention.provisional.borrow_mut().set(at, Resolution::Open);
+        let (writes, mut bulk, mut pack) = (self.writes(Some(number)), Bulk::new(at), Pack::default());
         writes.iter().for_each(|(row, value)| pack.push(&self.key(*row), value.as_deref(), false, *row));
         bulk.take(pack).unwrap();
         assert!(bulk.sort(env).await.is_none());
@@ -412,7 +451,25 @@ impl Model {
             }
             _ => self.apply(&writes, at),
         }
-        self.open = Some((at, writes));
+        self.open[number].push((at, writes));
+    }
+
+    /// A scan of an open transaction, whose statement may have begun before its last writes. It must notice those of the other.
+    async fn scan_in_transaction(&mut self) -> bool {
+        let number = self.random.below(2) as usize;
+        let (versions, older) = (&self.open[number], if self.random.one_in(3) { 1 } else { 0 });
+        let (own, writes): (Vec<_>, Vec<_>) = versions[..versions.len().saturating_sub(older)].iter().cloned().unzip();
+        let rows = self.states[0].1.clone().into_iter().chain(writes.into_iter().flatten()).collect();
+        let range = self.begin_scan_of(View { snapshot: Timestamp(self.now), own: own.into() }, &rows);
+        let (mut cursor, owed) = self.scans.pop().unwrap();
+        let mut found = Vec::new();
+        while cursor.next().await.unwrap() {
+            found.push(cursor.value().to_vec());
+        }
+        let has_noticed =
+            cursor.has_passed_newer() || !self.locked(Some(number)).any(|row| range.contains(&self.key(row)));
+        self.abandoned = self.random.one_in(4).then_some(cursor);
+        has_noticed && owed == found
     }
 
     /// Gives some rows so many versions that a scan of an SSTable seeks past them.
@@ -440,7 +497,7 @@ impl Model {
         self.begin_scan_of(View::at(Timestamp(at)), &rows);
     }
 
-    fn begin_scan_of(&mut self, view: View, rows: &Rows) {
+    fn begin_scan_of(&mut self, view: View, rows: &Rows) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
         let some = if self.random.one_in(3) { 0..2 * self.keys } else { self.rows(self.keys) };
         let keys = if self.random.one_in(3) {
             index_of(&self.key(some.start))
@@ -457,7 +514,8 @@ impl Model {
         if direction == Direction::Backward {
             owed.reverse();
         }
-        self.scans.push((self.lsm.cursor(view, range, direction), owed.into()));
+        self.scans.push((self.lsm.cursor(view, range.clone(), direction), owed.into()));
+        range
     }
 
     /// Lets a scan go on, and suspends it again if it `stays`. False if it gives a wrong row.
@@ -482,19 +540,14 @@ impl Model {
     async fn step(&mut self, env: &Env) -> bool {
         match self.random.below(100) {
             0 => self.lsm.flush().await.unwrap(),
-            1 if self.open.is_none() => self.delete_range(),
+            1 if self.locked(None).next().is_none() => self.delete_range(),
             // Lookaheads start, and the next steps may meet one while it waits for a block.
             40..44 if !self.keeps_gaps => env.sleep(Duration::from_micros(self.random.below(300))).await,
-            44 if self.open.is_none() => self.update_often(),
+            44 if self.locked(None).next().is_none() => self.update_often(),
             2..10 if !self.keeps_gaps => self.transact(env).await,
-            10..14 => {
-                let Some((version, writes)) = self.open.clone() else { return true };
-                let rows = self.states[0].1.clone().into_iter().chain(writes).collect();
-                self.begin_scan_of(View { snapshot: Timestamp(self.now), own: Rc::from([version]) }, &rows);
-                return self.resume(self.scans.len() - 1, false).await;
-            }
+            10..14 | 45..55 => return self.scan_in_transaction().await,
             14..40 => {
-                let (at, writes) = (self.tick(), self.writes());
+                let (at, writes) = (self.tick(), self.writes(None));
                 self.apply(&writes, at);
                 self.commit(writes);
             }
@@ -515,8 +568,9 @@ async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
     // With many keys, scans become long ones.
     let (keys, states) = (if seed.is_multiple_of(8) { 600 } else { 100 }, VecDeque::from([(1, Rows::new())]));
     let (padding, is_long) = (if seed > 100 { 4000 } else { 0 }, !(9..=100).contains(&seed));
+    let (open, abandoned, scans) = Default::default();
     let mut model =
-        Model { lsm, random: Random(seed), keys, padding, now: 2, states, open: None, scans: Vec::new(), keeps_gaps };
+        Model { lsm, random: Random(seed), keys, padding, now: 2, states, open, abandoned, scans, keeps_gaps };
     // Margins need keys that have no entry at all.
     let rows =
         (0..keys).filter(|row| is_long || row % 20 == 9).map(|row| (row, Some(row.to_string().into_bytes()))).collect();

@@ -19,6 +19,7 @@ mod sample;
 mod seek;
 pub(crate) mod segments;
 mod settle;
+mod undecided;
 
 use super::manifest::edit::TableMeta;
 use super::table::properties::Properties;

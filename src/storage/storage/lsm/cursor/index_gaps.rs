@@ -1,0 +1,298 @@
+//! A gap, and the gaps of one index, which are ordered and disjoint.
+//!
+//! Invariant: in a gap, no key is live at `since` or has a later version, and its condition covers all undecided versions. So every write
+//! cuts its key out, or adds its version to the condition.
+
+use super::undecided::{Condition, Undecided};
+use crate::base::{key::successor, time::Timestamp};
+use crate::storage::lsm::{head::common_bytes, retention::Provisional};
+use std::{cmp::Ordering, ops::Range, rc::Rc};
+
+/// Up to so many adjacent gaps stay apart. One joined gap would be too new for a reader that is a single delete behind.
+const CHAIN_MAX: usize = 12;
+/// After so many splits without a scan, a write keeps only one side of a gap, so that refilling a table stays cheap.
+const SPLITS_MAX: u32 = 256;
+/// The assumed entries of the narrow side of a split.
+const NARROW_ENTRIES: u64 = 4;
+/// Until an index has so many gaps with a condition, an undecided write gets its own, so that its decision costs no larger one.
+const CONDITIONS_MAX: usize = 8;
+
+/// A reader's snapshot and the number of the tree's state that it holds, or the least of each that a gap is valid for.
+#[derive(Clone, Copy)]
+pub struct Moment {
+    pub snapshot: Timestamp,
+    /// An earlier state may have rows that compaction had removed when the gap was found.
+    pub state: u64,
+}
+
+/// What decides whether a gap serves a cursor.
+pub struct Reader {
+    pub moment: Moment,
+    /// See `View::own`.
+    pub own: Rc<[Timestamp]>,
+}
+
+/// The keys in `start..end`.
+#[derive(Clone)]
+pub struct Gap {
+    pub start: Vec<u8>,
+    pub end: Vec<u8>,
+    pub since: Moment,
+    pub condition: Option<Box<Condition>>,
+    /// An estimate of the steps that it saves. Only a margin has none.
+    pub entries: u64,
+    /// Evictions since its last use.
+    pub age: u32,
+    /// A short scan has stepped over the entries that it saves, and no cut or compaction can have removed them since.
+    pub is_met: bool,
+}
+
+/// Adjacent gaps that serve a reader, in the direction of its scan.
+pub struct Chain<'a> {
+    pub near: &'a [u8],
+    pub far: &'a [u8],
+    pub entries: u64,
+    /// The first snapshot that all of them serve.
+    pub since: Timestamp,
+    /// One of its gaps is known to save steps, so a seek past it is no waste.
+    pub is_met: bool,
+    pub undecided: Option<Undecided>,
+}
+
+impl Gap {
+    pub fn new(start: &[u8], end: &[u8], since: Moment, entries: u64) -> Gap {
+        Gap { start: start.to_vec(), end: end.to_vec(), since, condition: None, entries, age: 0, is_met: false }
+    }
+
+    fn part(&self, start: &[u8], end: &[u8], entries: u64) -> Gap {
+        Gap { condition: self.condition.clone(), ..Gap::new(start, end, self.since, entries) }
+    }
+
+    fn is_margin(&self) -> bool {
+        self.entries == 0
+    }
+
+    pub fn bytes(&self) -> usize {
+        let condition = self.condition.as_deref().map_or(0, size_of_val);
+        size_of::<Gap>() + self.start.capacity() + self.end.capacity() + condition
+    }
+
+    /// False once one of its undecided versions may have been decided.
+    pub fn holds(&mut self, provisional: &Provisional) -> bool {
+        self.condition.as_mut().is_none_or(|condition| condition.holds(provisional))
+    }
+
+    #[inline]
+    fn serves(&mut self, reader: &Reader, provisional: &Provisional) -> bool {
+        self.since.snapshot <= reader.moment.snapshot
+            && self.since.state <= reader.moment.state
+            && self.condition.as_mut().is_none_or(|it| it.admits(&reader.own) && it.holds(provisional))
+    }
+
+    /// It gains versions of an open transaction, and no longer serves that one. False if it serves only one, and must lose those keys.
+    pub fn take_undecided(&mut self, versions: Undecided) -> bool {
+        let is_shared = self.condition.as_ref().is_none_or(|condition| condition.is_shared());
+        match &mut self.condition {
+            Some(condition) if is_shared => condition.versions = versions.with(Some(condition.versions)),
+            Some(_) => {}
+            None => self.condition = Some(Condition::new(versions, &[])),
+        }
+        is_shared
+    }
+
+    /// A gap without a condition outlasts every decision, so it joins none that has one.
+    fn may_join(&self, other: &Gap) -> bool {
+        match (&self.condition, &other.condition) {
+            (Some(own), Some(other)) => own.is_shared() && other.is_shared(),
+            (own, other) => own.is_none() && other.is_none(),
+        }
+    }
+
+    /// The order of eviction.
+    pub fn rank(&self) -> (u64, &[u8]) {
+        // A margin in use saves a step too.
+        (self.entries.max(1).checked_shr(self.age).unwrap_or(0), &self.start)
+    }
+
+    /// Its bounds in the order in which a scan meets them.
+    pub fn bounds(&self, forward: bool) -> (&[u8], &[u8]) {
+        if forward { (&self.start, &self.end) } else { (&self.end, &self.start) }
+    }
+
+    /// Guesses its entries before and after a key. Serial keys split a gap near one bound again and again.
+    fn entries_around(&self, key: &[u8]) -> (u64, u64) {
+        match common_bytes(&self.start, key).cmp(&common_bytes(key, &self.end)) {
+            Ordering::Greater => (self.entries.min(NARROW_ENTRIES), self.entries),
+            Ordering::Less => (self.entries, self.entries.min(NARROW_ENTRIES)),
+            Ordering::Equal => (self.entries.div_ceil(2), self.entries.div_ceil(2)),
+        }
+    }
+}
+
+/// Makes `bound` the key, or the first possible key after it.
+pub fn set_bound(bound: &mut Vec<u8>, key: &[u8], is_after: bool) {
+    bound.clear();
+    bound.reserve_exact(key.len() + 1);
+    bound.extend_from_slice(key);
+    bound.extend(is_after.then_some(0_u8));
+}
+
+/// The gaps of one index.
+#[derive(Default)]
+pub struct IndexGaps {
+    pub gaps: Vec<Gap>,
+    /// Since the last scan that used a gap.
+    pub writes: u64,
+    /// Since the last scan that met a dead entry. One that opens behind a gap does not show that the gap still has any.
+    pub splits: u32,
+}
+
+impl IndexGaps {
+    pub fn find(&self, key: &[u8]) -> Option<usize> {
+        // A queue is mostly written behind all its gaps.
+        let (_, earlier) = self.gaps.split_last().filter(|(last, _)| key < last.end.as_slice())?;
+        let at = earlier.partition_point(|gap| gap.end.as_slice() <= key);
+        (self.gaps[at].start.as_slice() <= key).then_some(at)
+    }
+
+    /// The gap in which a scan from this bound begins.
+    pub fn find_from(&self, bound: &[u8], forward: bool) -> Option<usize> {
+        if forward {
+            return self.find(bound);
+        }
+        let at = self.gaps.partition_point(|gap| gap.end.as_slice() < bound);
+        (self.gaps.get(at)?.start.as_slice() < bound).then_some(at)
+    }
+
+    /// Whether a gap begins where the one before it ends.
+    pub fn is_adjacent(&self, next: usize) -> bool {
+        (1..self.gaps.len()).contains(&next) && self.gaps[next - 1].end == self.gaps[next].start
+    }
+
+    /// The adjacent gaps around one.
+    pub fn chain(&self, at: usize) -> Range<usize> {
+        let is_break = |next: &usize| !self.is_adjacent(*next);
+        (1..=at).rev().find(is_break).unwrap_or(0)..(at + 1..self.gaps.len()).find(is_break).unwrap_or(self.gaps.len())
+    }
+
+    /// An open transaction has written a key of this gap.
+    pub fn note_undecided(&mut self, at: usize, key: &[u8], version: Undecided) {
+        let conditions = || self.gaps.iter().filter(|gap| gap.condition.is_some()).count();
+        if self.gaps[at].condition.is_none() && conditions() < CONDITIONS_MAX {
+            let mut own = self.gaps[at].part(key, &successor(key), 1);
+            own.take_undecided(version);
+            self.cut(at, key);
+            self.gaps.insert(self.gaps.partition_point(|gap| gap.start < own.start), own);
+        } else if !self.gaps[at].take_undecided(version) {
+            self.cut(at, key);
+        }
+    }
+
+    /// Takes a key out of the gap that has it.
+    pub fn cut(&mut self, at: usize, key: &[u8]) {
+        // A margin is useful only beside its gap. Otherwise serial inserts would leave a piece between any two keys.
+        let [wants_before, wants_after] = [at, at + 1].map(|next| !self.gaps[at].is_margin() || self.is_adjacent(next));
+        let gap = &mut self.gaps[at];
+        let (before, after) = gap.entries_around(key);
+        gap.is_met = false;
+        let has_before = wants_before && gap.start != key;
+        let has_after = wants_after && gap.end.split_last() != Some((&0, key));
+        if has_before && has_after && self.splits < SPLITS_MAX {
+            let first = gap.part(&gap.start, key, before);
+            set_bound(&mut gap.start, key, true);
+            (gap.entries, self.splits) = (after, self.splits + 1);
+            self.gaps.insert(at, first);
+        } else if has_after && (!has_before || after >= before) {
+            set_bound(&mut gap.start, key, true);
+        } else if has_before {
+            set_bound(&mut gap.end, key, false);
+        } else {
+            self.gaps.remove(at);
+        }
+    }
+
+    /// The chain from `first` on.
+    pub fn follow(
+        &mut self,
+        first: usize,
+        reader: &Reader,
+        provisional: &Provisional,
+        forward: bool,
+    ) -> Option<Chain<'_>> {
+        if !self.gaps[first].serves(reader, provisional) {
+            return None;
+        }
+        self.writes = 0;
+        let (mut last, mut entries, mut since, mut is_met) = (first, 0_u64, Timestamp::MIN, false);
+        let mut undecided = None;
+        loop {
+            let gap = &mut self.gaps[last];
+            gap.age = 0;
+            entries = entries.saturating_add(gap.entries);
+            since = since.max(gap.since.snapshot);
+            is_met |= gap.is_met;
+            if let Some(condition) = &gap.condition {
+                undecided = Some(condition.versions.with(undecided));
+            }
+            let next = if forward { last + 1 } else { last.wrapping_sub(1) };
+            if !self.is_adjacent(last.max(next)) || !self.gaps[next].serves(reader, provisional) {
+                let (near, far) = (self.gaps[first].bounds(forward).0, self.gaps[last].bounds(forward).1);
+                return Some(Chain { near, far, entries, since, is_met, undecided });
+            }
+            last = next;
+        }
+    }
+
+    /// Adds a gap in place of what it overlaps.
+    pub fn add(&mut self, new: Gap) {
+        let from = self.gaps.partition_point(|gap| gap.end <= new.start);
+        let to = self.gaps.partition_point(|gap| gap.start < new.end);
+        let rest = |gap: &Gap, start: &[u8], end: &[u8]| {
+            let entries = gap.entries.saturating_sub(new.entries).max(u64::from(!gap.is_margin()));
+            (start < end).then(|| gap.part(start, end, entries))
+        };
+        let before = self.gaps[from..to].first().and_then(|gap| rest(gap, &gap.start, &new.start));
+        let after = self.gaps[from..to].last().and_then(|gap| rest(gap, &new.end, &gap.end));
+        self.gaps.splice(from..to, before.into_iter().chain([new]).chain(after));
+        self.shorten_chain(from);
+        (self.writes, self.splits) = (0, 0);
+    }
+
+    /// Joins adjacent gaps around one until fewer than `CHAIN_MAX` pairs could still be joined, besides the margins at their ends.
+    fn shorten_chain(&mut self, at: usize) {
+        let chain = self.chain(at);
+        let from = chain.start + usize::from(self.gaps[chain.start].is_margin());
+        let mut to = chain.end - usize::from(self.gaps[chain.end - 1].is_margin());
+        while to > from + CHAIN_MAX
+            && let Some(first) = cheapest_join(&self.gaps[from..to])
+        {
+            let second = self.gaps.remove(from + first + 1);
+            let gap = &mut self.gaps[from + first];
+            to -= 1;
+            if let Some(condition) = second.condition {
+                gap.take_undecided(condition.versions);
+            }
+            gap.since.snapshot = gap.since.snapshot.max(second.since.snapshot);
+            gap.since.state = gap.since.state.max(second.since.state);
+            gap.is_met |= second.is_met;
+            (gap.end, gap.entries, gap.age) = (second.end, gap.entries.saturating_add(second.entries), 0);
+        }
+    }
+}
+
+/// The first of the two neighbours to join, if there are too many. A reader between their times loses the older one, which matters the
+/// less, the more entries are too new for that reader anyway.
+fn cheapest_join(chain: &[Gap]) -> Option<usize> {
+    let loss = |at: &usize| {
+        let (first, second) = (&chain[*at], &chain[at + 1]);
+        let (older, newer) = match first.since.snapshot.cmp(&second.since.snapshot) {
+            Ordering::Less => (first, second),
+            Ordering::Greater => (second, first),
+            Ordering::Equal => return 0,
+        };
+        let later = chain.iter().filter(|gap| gap.since.snapshot > newer.since.snapshot);
+        older.entries.saturating_mul(256) / later.map(|gap| gap.entries).fold(1, u64::saturating_add)
+    };
+    let pairs = || (0..chain.len() - 1).filter(|at| chain[*at].may_join(&chain[at + 1]));
+    pairs().nth(CHAIN_MAX - 1).and_then(|_| pairs().min_by_key(loss))
+}

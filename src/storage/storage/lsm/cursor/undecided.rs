@@ -1,0 +1,75 @@
+//! Lets a gap have the versions of open transactions. Its keys are then dead only until one of these is decided, and only for the readers
+//! that see the same ones: a transaction sees its own inserts and deletes, and no other reader does.
+//!
+//! A transaction may have a version for each of its statements, so they are kept as a range of timestamps.
+
+use crate::base::time::Timestamp;
+use crate::storage::lsm::retention::Provisional;
+
+/// Provisional versions that were open when a scan passed them.
+#[derive(Clone, Copy)]
+pub struct Undecided {
+    oldest: Timestamp,
+    newest: Timestamp,
+    /// The number of a decision after which all were still open.
+    checked: u64,
+    /// Some are no deletes of the reader's own transaction.
+    pub has_unseen: bool,
+}
+
+impl Undecided {
+    /// The version must be open.
+    pub fn of(version: Timestamp, is_seen: bool, provisional: &Provisional) -> Undecided {
+        Undecided { oldest: version, newest: version, checked: provisional.last_decision(), has_unseen: !is_seen }
+    }
+
+    /// Adds these to others.
+    pub fn with(self, others: Option<Undecided>) -> Undecided {
+        others.map_or(self, |others| Undecided {
+            oldest: self.oldest.min(others.oldest),
+            newest: self.newest.max(others.newest),
+            checked: self.checked.min(others.checked),
+            has_unseen: self.has_unseen || others.has_unseen,
+        })
+    }
+
+    /// The count and the last of a reader's own versions in the range. These tell which ones it sees.
+    fn own(&self, own: &[Timestamp]) -> Option<(usize, Timestamp)> {
+        let within = &own[own.partition_point(|at| *at < self.oldest)..own.partition_point(|at| *at <= self.newest)];
+        Some((within.len(), *within.last()?))
+    }
+}
+
+/// What a gap with undecided versions requires of its readers.
+#[derive(Clone)]
+pub struct Condition {
+    pub versions: Undecided,
+    own: Option<(usize, Timestamp)>,
+}
+
+impl Condition {
+    /// `own` are the provisional versions of the reader that has found the gap.
+    pub fn new(versions: Undecided, own: &[Timestamp]) -> Box<Condition> {
+        Box::new(Condition { versions, own: versions.own(own) })
+    }
+
+    /// Whether it admits the readers without provisional versions, and not just one transaction.
+    pub fn is_shared(&self) -> bool {
+        self.own.is_none()
+    }
+
+    /// Whether a reader with these provisional versions sees the same ones.
+    pub fn admits(&self, own: &[Timestamp]) -> bool {
+        self.versions.own(own) == self.own
+    }
+
+    /// Whether all versions are surely still open. Once false, it stays so.
+    pub fn holds(&mut self, provisional: &Provisional) -> bool {
+        let Undecided { oldest, newest, checked, .. } = &mut self.versions;
+        let holds = !provisional.may_be_decided(*oldest..=*newest, *checked);
+        if holds {
+            *checked = provisional.last_decision();
+        }
+        holds
+    }
+}

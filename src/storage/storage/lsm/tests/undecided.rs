@@ -1,0 +1,197 @@
+//! Polls seek past the versions of open transactions, and find the rows that their decisions bring or bring back.
+
+use super::gaps::{DIRECTIONS, cost};
+use super::{open, row_key, simulated, write_rows};
+use crate::base::{pack::Pack, time::Timestamp};
+use crate::env::Env;
+use crate::storage::log::LogPosition;
+use crate::storage::lsm::{Bulk, Direction, Lsm, Options, Resolution, View};
+use std::{ops::Bound, time::Duration};
+
+fn register(lsm: &Lsm, versions: &[u64], resolution: Resolution) {
+    let versions = Vec::from_iter(versions.iter().copied().map(Timestamp));
+    lsm.engine().options.retention.provisional.borrow_mut().set_all(&versions, resolution);
+}
+
+fn spill(lsm: &Lsm, rows: impl Iterator<Item = u64>, value: Option<&[u8]>, version: u64) {
+    register(lsm, &[version], Resolution::Open);
+    rows.for_each(|row| write_rows(lsm, 1, row..row + 1, value, version));
+}
+
+async fn load(env: &Env, lsm: &Lsm, rows: impl Iterator<Item = u64>, version: u64, as_sstables: bool) {
+    register(lsm, &[version], Resolution::Open);
+    let (mut bulk, mut pack) = (Bulk::new(Timestamp(version)), Pack::default());
+    rows.for_each(|row| pack.push(&row_key(1, row), Some(b"job"), false, row));
+    bulk.take(pack).unwrap();
+    assert!(bulk.sort(env).await.is_none());
+    bulk.arrange(env).await;
+    if as_sstables {
+        for sstable in lsm.build_sstables(&bulk).await {
+            lsm.ingest(sstable, Timestamp(version), LogPosition(version));
+        }
+        lsm.flush().await.unwrap();
+    } else {
+        drop(lsm.install(bulk));
+    }
+}
+
+/// The rows that a transaction with these versions finds, its steps, and whether it has passed versions that it does not see.
+async fn scan_as(lsm: &Lsm, own: &[u64], direction: Direction) -> (usize, u64, bool) {
+    let view = View { snapshot: Timestamp(4), own: own.iter().copied().map(Timestamp).collect() };
+    let (before, mut rows) = (lsm.statistics().skipped_entries, 0);
+    let mut cursor =
+        lsm.cursor(view, (Bound::Included(row_key(1, 0)), Bound::Excluded(row_key(1, 1 << 40))), direction);
+    while cursor.next().await.unwrap() {
+        rows += 1;
+    }
+    let has_passed_newer = cursor.has_passed_newer();
+    drop(cursor);
+    (rows, lsm.statistics().skipped_entries - before, has_passed_newer)
+}
+
+/// A queue whose jobs with even numbers below 2,000 were deleted. One job is left behind them.
+async fn purged_queue(env: &Env) -> Lsm {
+    let lsm = open(env, &Options::new("/lsm", 64 << 20)).await;
+    for (rows, value, at) in [(1001, Some(&b"job"[..]), 2), (1000, None, 3)] {
+        (0..rows).for_each(|row| write_rows(&lsm, 1, 2 * row..2 * row + 1, value, at));
+    }
+    lsm
+}
+
+#[test]
+fn polls_seek_past_the_inserts_of_an_open_transaction_until_it_commits() {
+    let ways = ["spill", "statements", "load", "sstables"].into_iter();
+    let cases = ways.flat_map(|way| [(way, 0, true), (way, 0, false), (way, 1, true), (way, 1, false)]);
+    for ((way, offset, is_polled), direction) in cases.flat_map(|case| DIRECTIONS.map(|it| (case, it))) {
+        simulated(|env| async move {
+            let (lsm, case) = (purged_queue(&env).await, (way, offset, is_polled, direction));
+            if is_polled {
+                assert_eq!(cost(&lsm, 4, direction).await, (1, 2000));
+            }
+            let rows = (0..1000).map(|row| 2 * row + offset);
+            let versions = Vec::from_iter(10..if way == "statements" { 1010 } else { 11 });
+            match way {
+                "spill" => spill(&lsm, rows, Some(b"job"), 10),
+                "statements" => rows.zip(10..).for_each(|(row, at)| spill(&lsm, row..row + 1, Some(b"job"), at)),
+                _ => load(&env, &lsm, rows, 10, way == "sstables").await,
+            }
+            if !is_polled {
+                assert_eq!(cost(&lsm, 4, direction).await, (1, 3000), "the control: {case:?}");
+            }
+            // Other transactions come and go.
+            for version in 2000..2200 {
+                register(&lsm, &[version], Resolution::Aborted);
+                lsm.note_decisions();
+            }
+            for own in [&[][..], &[3000]] {
+                let (rows, steps, has_passed_newer) = scan_as(&lsm, own, direction).await;
+                assert!(rows == 1 && steps <= 2 && has_passed_newer, "{case:?}: {rows} rows, {steps} steps");
+            }
+            let mut early = lsm.cursor(View::at(Timestamp(4)), (Bound::Unbounded, Bound::Unbounded), direction);
+            if offset == 0 {
+                assert_eq!(scan_as(&lsm, &versions, direction).await.0, 1001, "{case:?}");
+            }
+            while early.next().await.unwrap() {}
+            register(&lsm, &versions, Resolution::Committed(Timestamp(5000)));
+            drop(early);
+            assert_eq!(cost(&lsm, 5000, direction).await.0, 1001, "{case:?}");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_transaction_seeks_past_its_own_deletes_which_no_other_reader_sees() {
+    for direction in DIRECTIONS {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            write_rows(&lsm, 1, 0..1001, Some(b"job"), 2);
+            spill(&lsm, (0..1000).step_by(2), None, 10);
+            spill(&lsm, (1..1000).step_by(2), None, 12);
+            assert_eq!(scan_as(&lsm, &[10, 12], direction).await, (1, 2000, false));
+            for (other, rows) in [(&[][..], 1001), (&[10], 501), (&[11], 1001), (&[11, 13], 1001)] {
+                scan_as(&lsm, &[10, 12], direction).await;
+                let (found, steps, has_passed_newer) = scan_as(&lsm, &[10, 12, 14], direction).await;
+                assert!(found == 1 && steps <= 2 && !has_passed_newer, "{direction:?}: {steps} steps");
+                assert_eq!(scan_as(&lsm, other, direction).await.0, rows, "{direction:?}, {other:?}");
+            }
+            scan_as(&lsm, &[10, 12], direction).await;
+            register(&lsm, &[12], Resolution::Aborted);
+            assert_eq!(scan_as(&lsm, &[10], direction).await.0, 501);
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn the_commit_of_a_few_inserts_leaves_the_gaps_around_them() {
+    for (direction, is_polled) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, true), (direction, false)]) {
+        simulated(|env| async move {
+            let lsm = purged_queue(&env).await;
+            if is_polled {
+                cost(&lsm, 4, direction).await;
+            }
+            spill(&lsm, [501, 1000, 1501].into_iter(), Some(b"job"), 10);
+            assert_eq!(cost(&lsm, 4, direction).await.1 > 2000, !is_polled);
+            register(&lsm, &[10], Resolution::Committed(Timestamp(11)));
+            let (rows, steps) = cost(&lsm, 11, direction).await;
+            assert!(rows == 4 && steps <= 110, "{direction:?}, {is_polled}: {rows} rows, {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_lookahead_finds_the_gap_that_a_rollback_has_ended() {
+    // The control: without notice of the rollback, no lookahead runs.
+    for (direction, notifies) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, true), (direction, false)]) {
+        simulated(|env| async move {
+            let lsm = purged_queue(&env).await;
+            scan_as(&lsm, &[], direction).await;
+            env.sleep(Duration::from_millis(10)).await;
+            spill(&lsm, (1..2000).step_by(2), Some(b"job"), 10);
+            register(&lsm, &[10], Resolution::Aborted);
+            if notifies {
+                lsm.note_decisions();
+            }
+            env.sleep(Duration::from_millis(10)).await;
+            let (rows, steps, has_passed_newer) = scan_as(&lsm, &[], direction).await;
+            assert_eq!((rows, steps <= 2, has_passed_newer), (1, notifies, false), "{direction:?}: {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// Each poll adds a gap to those of the earlier ones, so that some are joined.
+#[test]
+fn joined_gaps_end_with_the_commit_of_any_of_their_transactions() {
+    for committed in 0..20 {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            for number in 0..20 {
+                spill(&lsm, 10 * number..10 * number + 10, Some(b"job"), 10 + number);
+                assert!(scan_as(&lsm, &[], Direction::Forward).await.1 <= 12);
+            }
+            register(&lsm, &[10 + committed], Resolution::Committed(Timestamp(100)));
+            assert_eq!(cost(&lsm, 100, Direction::Forward).await.0, 10);
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn the_old_versions_under_an_undecided_one_get_no_gap_that_outlasts_it() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        write_rows(&lsm, 1, 4..5, None, 3);
+        for version in 10..60 {
+            spill(&lsm, 5..6, Some(b"job"), version);
+            register(&lsm, &[version], Resolution::Aborted);
+        }
+        spill(&lsm, 5..6, Some(b"job"), 60);
+        assert_eq!(cost(&lsm, 60, Direction::Forward).await, (0, 52));
+        register(&lsm, &[60], Resolution::Committed(Timestamp(61)));
+        assert_eq!(cost(&lsm, 61, Direction::Forward).await.0, 1);
+        lsm.close().await.unwrap();
+    });
+}
