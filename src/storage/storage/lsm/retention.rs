@@ -17,7 +17,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::{ops::RangeInclusive, rc::Rc};
 
-/// [`Provisional::may_be_decided`] knows so many of the last decisions.
+/// [`Provisional::decided_after`] knows so many of the last decisions.
 const DECISIONS_MAX: usize = 64;
 
 /// What became of the transaction that wrote a provisional version.
@@ -31,14 +31,22 @@ pub enum Resolution {
     Aborted,
 }
 
+/// The most that may have happened to the provisional versions in a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Decided {
+    Nothing,
+    Rollback,
+    Commit,
+}
+
 /// Provisional versions by the timestamp they were written at. Nearly always empty.
 #[derive(Clone, Debug, Default)]
 pub struct Provisional {
     map: BTreeMap<Timestamp, Resolution>,
     /// Counts the commits and rollbacks.
     decisions: u64,
-    /// The oldest and the newest version of each of the last ones, the latest first.
-    decided: VecDeque<(Timestamp, Timestamp)>,
+    /// The oldest and the newest version of each of the last ones, with its kind. The latest is the first.
+    decided: VecDeque<(Timestamp, Timestamp, Decided)>,
 }
 
 impl Provisional {
@@ -54,7 +62,8 @@ impl Provisional {
             && let Some((oldest, newest)) = versions.iter().min().zip(versions.iter().max())
         {
             self.decided.truncate(DECISIONS_MAX - 1);
-            self.decided.push_front((*oldest, *newest));
+            let kind = if resolution == Resolution::Aborted { Decided::Rollback } else { Decided::Commit };
+            self.decided.push_front((*oldest, *newest, kind));
             self.decisions += 1;
         }
     }
@@ -65,12 +74,14 @@ impl Provisional {
         self.decisions
     }
 
-    /// False if no version in the range has been decided after the decision of that number.
-    pub fn may_be_decided(&self, versions: RangeInclusive<Timestamp>, after: u64) -> bool {
+    /// What may have happened in the range after the decision of that number.
+    pub fn decided_after(&self, versions: RangeInclusive<Timestamp>, after: u64) -> Decided {
         let later = (self.decisions - after) as usize;
-        let overlaps =
-            |(oldest, newest): &(Timestamp, Timestamp)| oldest <= versions.end() && versions.start() <= newest;
-        later > self.decided.len() || self.decided.iter().take(later).any(overlaps)
+        if later > self.decided.len() {
+            return Decided::Commit;
+        }
+        let within = self.decided.iter().take(later).filter(|it| it.0 <= *versions.end() && *versions.start() <= it.1);
+        within.map(|(.., kind)| *kind).max().unwrap_or(Decided::Nothing)
     }
 
     /// Forgets a version that `Lsm::provisionals` no longer lists.
@@ -221,17 +232,19 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_that_is_forgotten_may_be_that_of_any_version() {
+    fn a_decision_that_is_forgotten_may_be_the_commit_of_any_version() {
+        use Decided::{Commit, Nothing, Rollback};
         let mut provisional = Provisional::default();
         let decided =
-            |it: &Provisional, after| [4, 5, 7, 8].map(|at| it.may_be_decided(Timestamp(at)..=Timestamp(at), after));
+            |it: &Provisional, after| [4, 5, 7, 8].map(|at| it.decided_after(Timestamp(at)..=Timestamp(at), after));
         provisional.set_all(&[Timestamp(5), Timestamp(7)], Resolution::Open);
-        assert_eq!(decided(&provisional, 0), [false; 4]);
+        assert_eq!(decided(&provisional, 0), [Nothing; 4]);
         provisional.set_all(&[Timestamp(7), Timestamp(5)], Resolution::Aborted);
         (1..DECISIONS_MAX as u64).for_each(|at| provisional.set(Timestamp(100 + at), Resolution::Aborted));
-        assert_eq!(decided(&provisional, 0), [false, true, true, false]);
-        provisional.set(Timestamp(100), Resolution::Aborted);
-        assert_eq!((decided(&provisional, 0), decided(&provisional, 1)), ([true; 4], [false; 4]));
+        assert_eq!(decided(&provisional, 0), [Nothing, Rollback, Rollback, Nothing]);
+        provisional.set(Timestamp(8), Resolution::Committed(Timestamp(9)));
+        assert_eq!(decided(&provisional, 0), [Commit; 4]);
+        assert_eq!(decided(&provisional, 1), [Nothing, Nothing, Nothing, Commit]);
     }
 
     #[test]

@@ -121,7 +121,7 @@ impl Gaps {
         (provisional.get(version) == Some(Resolution::Open)).then(|| Undecided::of(version, false, &provisional))
     }
 
-    /// Forgets the gaps whose undecided versions may have been decided, and shows each to `lost`.
+    /// Forgets the gaps that a decision may have given rows, and shows each to `lost`.
     pub fn forget_decided(&self, lost: impl Fn(&Gap)) {
         let provisional = self.retention.provisional.borrow();
         self.retain(|gap| {

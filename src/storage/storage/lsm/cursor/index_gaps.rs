@@ -3,7 +3,7 @@
 //! Invariant: in a gap, no key is live at `since` or has a later version, and its condition covers all undecided versions. So every write
 //! cuts its key out, or adds its version to the condition.
 
-use super::undecided::{Condition, Undecided};
+use super::undecided::{Condition, Undecided, Verdict};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::{head::common_bytes, retention::Provisional};
 use std::{cmp::Ordering, ops::Range, rc::Rc};
@@ -77,16 +77,20 @@ impl Gap {
         size_of::<Gap>() + self.start.capacity() + self.end.capacity() + condition
     }
 
-    /// False once one of its undecided versions may have been decided.
+    /// False once a decision may have given it rows.
+    #[inline]
     pub fn holds(&mut self, provisional: &Provisional) -> bool {
-        self.condition.as_mut().is_none_or(|condition| condition.holds(provisional))
+        let Some(verdict) = self.condition.as_mut().map(|condition| condition.check(provisional)) else { return true };
+        self.condition.take_if(|_| verdict == Verdict::Needless);
+        verdict != Verdict::Broken
     }
 
     #[inline]
     fn serves(&mut self, reader: &Reader, provisional: &Provisional) -> bool {
         self.since.snapshot <= reader.moment.snapshot
             && self.since.state <= reader.moment.state
-            && self.condition.as_mut().is_none_or(|it| it.admits(&reader.own) && it.holds(provisional))
+            && self.holds(provisional)
+            && self.condition.as_ref().is_none_or(|condition| condition.admits(&reader.own))
     }
 
     /// It gains versions of an open transaction, and no longer serves that one. False if it serves only one, and must lose those keys.

@@ -1,17 +1,20 @@
-//! Lets a gap have the versions of open transactions. Its keys are then dead only until one of these is decided, and only for the readers
+//! Lets a gap have the versions of open transactions. Its keys are then dead only until one of these is committed, and only for the readers
 //! that see the same ones: a transaction sees its own inserts and deletes, and no other reader does.
 //!
 //! A transaction may have a version for each of its statements, so they are kept as a range of timestamps.
 
 use crate::base::time::Timestamp;
-use crate::storage::lsm::retention::Provisional;
+use crate::storage::lsm::retention::{Decided, Provisional, Resolution};
+
+/// After a rollback, a gap with more versions than these is rather found again.
+const VERSIONS_LOOKED_AT: usize = 1024;
 
 /// Provisional versions that were open when a scan passed them.
 #[derive(Clone, Copy)]
 pub struct Undecided {
     oldest: Timestamp,
     newest: Timestamp,
-    /// The number of a decision after which all were still open.
+    /// The number of a decision up to which none was committed.
     checked: u64,
     /// Some are no deletes of the reader's own transaction.
     pub has_unseen: bool,
@@ -63,13 +66,31 @@ impl Condition {
         self.versions.own(own) == self.own
     }
 
-    /// Whether all versions are surely still open. Once false, it stays so.
-    pub fn holds(&mut self, provisional: &Provisional) -> bool {
-        let Undecided { oldest, newest, checked, .. } = &mut self.versions;
-        let holds = !provisional.may_be_decided(*oldest..=*newest, *checked);
-        if holds {
-            *checked = provisional.last_decision();
+    /// Looks at the decisions since the last call. A rollback changes nothing for the readers that did not see its versions.
+    pub fn check(&mut self, provisional: &Provisional) -> Verdict {
+        let Undecided { oldest, newest, checked, .. } = self.versions;
+        match provisional.decided_after(oldest..=newest, checked) {
+            Decided::Nothing => {}
+            Decided::Rollback if self.is_shared() => {
+                let mut versions = provisional.within(oldest, newest);
+                let is_open = |version| provisional.get(version) == Some(Resolution::Open);
+                if !versions.by_ref().take(VERSIONS_LOOKED_AT).any(is_open) {
+                    return if versions.next().is_none() { Verdict::Needless } else { Verdict::Broken };
+                }
+            }
+            Decided::Rollback | Decided::Commit => return Verdict::Broken,
         }
-        holds
+        self.versions.checked = provisional.last_decision();
+        Verdict::Holds
     }
+}
+
+/// What decisions have done to a condition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Holds,
+    /// All its versions were rolled back.
+    Needless,
+    /// Its gap may have rows now.
+    Broken,
 }

@@ -142,21 +142,43 @@ fn the_commit_of_a_few_inserts_leaves_the_gaps_around_them() {
 }
 
 #[test]
-fn a_lookahead_finds_the_gap_that_a_rollback_has_ended() {
-    // The control: without notice of the rollback, no lookahead runs.
+fn a_gap_outlasts_the_rollback_of_its_inserts() {
+    for direction in DIRECTIONS {
+        simulated(|env| async move {
+            let lsm = purged_queue(&env).await;
+            cost(&lsm, 4, direction).await;
+            spill(&lsm, (1..2000).step_by(4), Some(b"job"), 10);
+            spill(&lsm, (3..2000).step_by(4), Some(b"job"), 11);
+            for (version, has_open) in [(11, true), (10, false)] {
+                register(&lsm, &[version], Resolution::Aborted);
+                let (rows, steps, has_passed_newer) = scan_as(&lsm, &[], direction).await;
+                assert!((rows, has_passed_newer) == (1, has_open) && steps <= 2, "{direction:?}: {steps} steps");
+                if has_open {
+                    assert_eq!(scan_as(&lsm, &[10], direction).await.0, 501);
+                    cost(&lsm, 4, direction).await;
+                }
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_lookahead_finds_the_gap_that_a_commit_has_ended() {
+    // The control: without notice of the commit, no lookahead runs.
     for (direction, notifies) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, true), (direction, false)]) {
         simulated(|env| async move {
             let lsm = purged_queue(&env).await;
             scan_as(&lsm, &[], direction).await;
             env.sleep(Duration::from_millis(10)).await;
-            spill(&lsm, (1..2000).step_by(2), Some(b"job"), 10);
-            register(&lsm, &[10], Resolution::Aborted);
+            load(&env, &lsm, 1001..1002, 4, false).await;
+            register(&lsm, &[4], Resolution::Committed(Timestamp(4)));
             if notifies {
                 lsm.note_decisions();
             }
             env.sleep(Duration::from_millis(10)).await;
             let (rows, steps, has_passed_newer) = scan_as(&lsm, &[], direction).await;
-            assert_eq!((rows, steps <= 2, has_passed_newer), (1, notifies, false), "{direction:?}: {steps} steps");
+            assert_eq!((rows, steps <= 2, has_passed_newer), (2, notifies, false), "{direction:?}: {steps} steps");
             lsm.close().await.unwrap();
         });
     }
