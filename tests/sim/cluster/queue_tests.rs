@@ -1,12 +1,13 @@
 //! Polls of a short queue step over few dead entries, whatever was deleted before.
 
 use super::{
+    Limits, Plan,
     backup_tests::{finish_export, restore},
     cost::{Meter, Shape, with_meter, with_meter_of},
     history_tests::{set_retention, small_plan},
     job_tests::{settle, split},
     statement_tests::ask,
-    tests::with_machines_of,
+    tests::{plan, with_machines_of},
 };
 use distdb::{
     base::system_time::show,
@@ -34,6 +35,10 @@ fn insert(series: &str) -> String {
 impl Queue {
     fn steps(&self) -> u64 {
         self.meter.shards().map(|shard| shard.tablets().tree_statistics().skipped_entries).sum()
+    }
+
+    fn spills(&self) -> u64 {
+        self.meter.shards().map(|shard| shard.status().transactions.spills).sum()
     }
 
     /// Also those of lookaheads.
@@ -160,9 +165,7 @@ fn the_steps_of_a_poll_do_not_grow_with_the_cores() {
             queue.run(&format!("DELETE FROM job WHERE id % {spacing} > 0")).await;
             queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
             for (direction, expected) in [("DESC", last), ("ASC", spacing)] {
-                // In a cluster, a SELECT that locks reads a whole page of each tablet, and descending each row costs a step.
-                let reads_many = shape == cluster && jobs > 90 && direction == "DESC";
-                let limit = if reads_many { "LIMIT 10" } else { "LIMIT 1 FOR UPDATE SKIP LOCKED" };
+                let limit = "LIMIT 1 FOR UPDATE SKIP LOCKED";
                 let poll = |now: u32| format!("SELECT id FROM job WHERE due <= {now} ORDER BY due {direction} {limit}");
                 queue.run(&poll(10_000)).await;
                 queue.poll(&poll(10_001), expected).await;
@@ -210,8 +213,17 @@ const SHAPES: [Shape; 4] = [
 
 /// Runs a test on every shape, with a snapshot that keeps compaction from removing dead entries.
 fn with_queue(setup: &'static [&'static str], test: impl AsyncFn(&mut Queue) + Copy + 'static) {
+    with_queue_at(Limits::default(), setup, test);
+}
+
+/// The same with transactions that spill all but a few rows, however many cores share them.
+fn with_spills(setup: &'static [&'static str], test: impl AsyncFn(&mut Queue) + Copy + 'static) {
+    with_queue_at(Limits { buffer_bytes: Some(256), ..Limits::default() }, setup, test);
+}
+
+fn with_queue_at(limits: Limits, setup: &'static [&'static str], test: impl AsyncFn(&mut Queue) + Copy + 'static) {
     for shape in SHAPES {
-        with_meter(shape, move |meter| async move {
+        with_meter_of(Plan { limits, ..plan(1) }, shape, move |meter| async move {
             meter.setup(&[TABLE[0], TABLE[1]]).await;
             let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
             ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
@@ -256,7 +268,55 @@ fn a_poll_does_not_step_over_a_purge_that_followed_the_last_one() {
     });
 }
 
-/// Another transaction has spilled a job at the head of the queue, which ends the purge's lookahead.
+/// The idle transaction has spilled a job between any two deleted ones.
+#[test]
+fn polls_do_not_step_over_the_inserts_of_an_idle_transaction() {
+    const SETUP: [&str; 2] =
+        ["INSERT INTO job SELECT g, g FROM generate_series(2, 6000, 2) g", "DELETE FROM job WHERE id <> 3000"];
+    with_spills(&SETUP, async |queue| {
+        let mut idle = queue.meter.session(0, 0);
+        let polls = ["id", "due DESC"].map(|order| format!("SELECT id FROM job ORDER BY {order} LIMIT 1"));
+        for (end, firsts) in [("ROLLBACK", [3000, 3000]), ("COMMIT", [1, 5999])] {
+            let spills = queue.spills();
+            ask(&mut idle, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", insert("1, 6000, 2"))).await.unwrap();
+            assert!(queue.spills() > spills, "the control");
+            for (poll, own) in polls.iter().zip([1, 5999]) {
+                queue.run(poll).await;
+                // In a cluster, reads that the first poll has given up may still run.
+                queue.meter.scenario.env.sleep(Duration::from_millis(10)).await;
+                queue.poll(poll, 3000).await;
+                queue.poll(&format!("{poll} FOR UPDATE SKIP LOCKED"), 3000).await;
+                assert_eq!(ask(&mut idle, poll).await.unwrap(), format!("Int4({own})\nSELECT 1"));
+                queue.poll(poll, 3000).await;
+            }
+            ask(&mut idle, end).await.unwrap();
+            queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
+            for (poll, first) in polls.iter().zip(firsts) {
+                queue.poll(poll, first).await;
+            }
+        }
+    });
+}
+
+#[test]
+fn polls_do_not_step_over_the_purge_of_their_own_transaction() {
+    with_spills(&["INSERT INTO job SELECT g, g FROM generate_series(1, 3000) g"], async |queue| {
+        let (poll, mut other) = ("SELECT id FROM job ORDER BY due LIMIT 1", queue.meter.session(0, 0));
+        let spills = queue.spills();
+        queue.run("BEGIN; DELETE FROM job WHERE id < 1000; SAVEPOINT s; DELETE FROM job WHERE id < 3000").await;
+        assert!(queue.spills() > spills, "the control");
+        queue.run(poll).await;
+        queue.poll(poll, 3000).await;
+        assert_eq!(ask(&mut other, poll).await.unwrap(), "Int4(1)\nSELECT 1");
+        queue.poll(poll, 3000).await;
+        queue.run(&format!("ROLLBACK TO s; {poll}")).await;
+        queue.poll(poll, 1000).await;
+        queue.run("ROLLBACK").await;
+        queue.poll(poll, 1).await;
+    });
+}
+
+/// Another transaction has spilled a job at the head of the queue.
 #[test]
 fn a_poll_does_not_step_over_a_purge_behind_a_job_that_a_savepoint_took_back() {
     with_queue(&["INSERT INTO job SELECT g, g FROM generate_series(1, 6000) g"], async |queue| {

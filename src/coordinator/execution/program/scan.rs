@@ -1,7 +1,7 @@
 //! Reads a short scan of a plan with operators as a row program would: by keys, without a fragment on each core.
 //!
-//! This is for a single node. In a cluster such a scan takes one call to each core (`../short.rs`). Nothing here has an effect, so after
-//! `None` the caller starts the fragments, which also report any error.
+//! In a cluster a short fragment takes one call to each core too (`../query/short.rs`), so only a page of many tablets is read this way.
+//! Nothing here has an effect, so after `None` the caller starts the fragments, which also report any error.
 
 use super::{
     Flow, Mode, Reads, Run, Stop,
@@ -65,6 +65,11 @@ impl Extent {
         }
         (!has_whole_keys(scan).ok()? && are_few(&scan.bounds, 1, context)).then_some(Extent::First(rows))
     }
+}
+
+/// Whether all tablets stay on the cores of this node, so that a further call costs little.
+pub(crate) fn is_single_node(shard: &Shard) -> bool {
+    !shard.router().has_other_nodes() && !shard.router().leaders_can_change()
 }
 
 fn readable_scan(gather: &Gather) -> Option<&Scan> {

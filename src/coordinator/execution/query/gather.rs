@@ -28,6 +28,7 @@ use crate::{
             admission::followers::Followers,
             multi::{RowFragment, ScannedReplicas, each_scan},
             nested::visibility::QueryVisibility,
+            program::scan::is_single_node,
             stages::StagedGather,
             views::{ViewScan, ViewScans},
         },
@@ -482,7 +483,7 @@ impl Query {
     /// Starts the fragments of some sources, so that all cores work at the same time. None waits for the start of another: each
     /// leader asks others first whether it still leads.
     async fn start(&mut self, sources: Range<usize>, core: &Rc<Core>) -> Result<()> {
-        if self.reads_directly {
+        if self.reads_directly && is_single_node(&core.shard) {
             let feeds = self.feeds.iter_mut().zip(self.executor.sources()).skip(sources.start).take(sources.len());
             read_directly(&core.shard, feeds, (&self.fragment_context, self.view)).await;
         }

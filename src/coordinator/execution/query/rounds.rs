@@ -3,8 +3,8 @@
 //! Streams would run far ahead of their reader, and the transaction would depend on the whole range. So the scan runs with a limit,
 //! which in a cluster also takes only one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit,
 //! and at last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
-//! earlier round has given are recognized by their values, and not by their number. On a single node, a round without fragments
-//! comes first (`program/scan.rs`).
+//! earlier round has given are recognized by their values, and not by their number. On a single node or many tablets, a round without
+//! fragments comes first (`program/scan.rs`).
 
 use super::{
     gather::{Query, targets_of},
@@ -38,6 +38,8 @@ use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
 
 /// Each round has so many times the limit of the one before.
 const GROWTH: usize = 8;
+/// Between nodes a fragment saves calls, because it filters. But it reads a whole page of each tablet, which is too much for more than these.
+const FEW_TABLETS: usize = 8;
 
 /// Such a scan with its current round.
 pub(crate) struct Rounds {
@@ -148,6 +150,9 @@ impl Rounds {
         self.direct = Direct::Over;
         let extent = parent.reads_directly.then(|| Extent::of_first(&self.gather, self.limit, context)).flatten()?;
         let targets = targets_of(&self.gather, &context.session.catalog, context).ok()?;
+        if !scan::is_single_node(&core.shard) && targets.len() <= FEW_TABLETS {
+            return None;
+        }
         let reading = scan::read(&core.shard, (&self.gather.input, &targets), extent, (context, parent.view));
         let Found { batch, is_partial } = boxed(reading).await?;
         if let Some(recorder) = parent.recorder.as_ref().filter(|recorder| recorder.is_recording()) {

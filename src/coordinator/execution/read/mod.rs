@@ -114,7 +114,9 @@ pub async fn start_read(
 ) -> Result<ReadRows> {
     let program = match &statement.program {
         // Between nodes, partial aggregates save sending the rows.
-        Some(Program::Total(total)) if is_single_node(execution) => Some(&**total),
+        Some(Program::Total(total)) if program::scan::is_single_node(&execution.connection.core.shard) => {
+            Some(&**total)
+        }
         _ => program::of(statement),
     };
     if let Some(program) = program.filter(|program| may_run(execution, program))
@@ -160,15 +162,9 @@ pub(super) fn may_run(execution: &Execution<'_>, program: &ReadProgram) -> bool 
 
 /// Whether the short scans of a query with operators may read as programs do (`program/scan.rs`).
 pub(super) fn may_read_directly(execution: &Execution<'_>, view: &ReadView) -> bool {
-    is_single_node(execution)
-        && view.snapshot != Timestamp::MAX
+    view.snapshot != Timestamp::MAX
         && execution.connection.settings.planner().has_row_programs()
         && may_read_ranges(execution)
-}
-
-fn is_single_node(execution: &Execution<'_>) -> bool {
-    let router = execution.connection.core.shard.router();
-    !router.has_other_nodes() && !router.leaders_can_change()
 }
 
 fn may_read_ranges(execution: &Execution<'_>) -> bool {
