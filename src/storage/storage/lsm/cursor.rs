@@ -7,8 +7,8 @@
 //! seen decides, and the walk is one key ahead of what it shows.
 //!
 //! It jumps over the old versions in a memtable. In an SSTable, it seeks past the rest after a few. It also seeks past the
-//! dead keys that earlier cursors have found (`gaps`, `survey`), if it can without meeting any of them (`margin`). When it is dropped,
-//! it reports a poll to `watches`, and to `cleanup` a range in which it skipped more dead entries than it found live ones.
+//! dead keys that earlier cursors have found (`gaps`, `survey`), if it can without meeting any of them (`margin`), and past the versions
+//! that a transaction has piled on a row (`piles`). When it is dropped, it reports what it has met (`report`).
 //!
 //! Invariant: every key is shown once at most; an error is final.
 
@@ -16,7 +16,9 @@ mod gaps;
 mod index_gaps;
 mod lookahead;
 mod margin;
+mod piles;
 mod progress;
+mod report;
 mod sources;
 mod survey;
 mod trace;
@@ -39,21 +41,18 @@ use super::run::{Reading, Walk};
 use super::segment::Segment;
 use super::value::ValueRef;
 use super::version::Snapshot;
-use crate::base::{key::PREFIX_BYTES, time::Timestamp};
+use crate::base::time::Timestamp;
 use crate::error::{Error, Result};
 use progress::{Dead, Progress};
+use report::Report;
 use sources::is_beyond;
 use std::ops::Bound;
 use std::rc::Rc;
-use survey::{Recorded, Survey};
+use survey::Survey;
 use watches::Scan;
 
 /// After this many old versions of a key a seek is cheaper than more steps. It also counts as this many skipped entries.
 const STEPS_PER_SEEK: u64 = 8;
-/// A cursor that skipped fewer dead entries does not report them.
-const SKIPPED_REPORT_MIN: u64 = 16;
-/// A bound at the edge of an index has no value of a column, but may have the byte that tells NULL from the others.
-const EDGE_BYTES_MAX: usize = PREFIX_BYTES + 1;
 
 /// Which way a cursor walks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,7 +209,6 @@ impl Cursor {
         if (self.drained || self.survey.expects_gap()) && !self.leave_row()? {
             return Ok(Step::End);
         }
-        let provisional = self.retention.provisional.borrow();
         let mut old_versions = 0;
         loop {
             let walk = if old_versions < STEPS_PER_SEEK {
@@ -252,28 +250,51 @@ impl Cursor {
                 self.last_key.extend_from_slice(key);
             }
             self.is_changing &= same;
-            let seen = self.view.sees(written_at, &provisional);
+            let seen = self.view.sees(written_at, &self.retention.provisional.borrow());
             self.decided = seen.is_some();
             if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
+                self.survey.end_pile(same.then_some(key), &self.cleanup.gaps);
                 self.survey.stop_at(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
                 (self.timestamp, self.progress.found) = (timestamp, self.progress.found + 1);
                 return Ok(Step::Entry);
             }
-            let dead = self.progress.note_version((key, written_at), seen, &provisional, &self.deleted);
-            self.is_changing |= dead.is_none();
-            if self.is_changing {
-                self.survey.stop_at(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
-            } else if self.survey.enters_gap(&self.cleanup.gaps, key, &mut self.progress) {
-                self.decided = false;
-                self.merge.skip_to(self.survey.target())?;
-            } else {
-                self.survey.pass(key, dead.unwrap_or_default(), self.progress);
-            }
-            self.progress.skipped += u64::from(dead.is_some());
+            self.pass_forward(seen, same)?;
             if self.must_pause() {
                 return Ok(Step::Load);
             }
         }
+    }
+
+    /// Passes the current version, which gives no row. `same` tells that the version before had its key.
+    #[inline]
+    fn pass_forward(&mut self, seen: Option<Timestamp>, same: bool) -> Result<()> {
+        let Some((key, written_at, _)) = self.merge.current().map(Source::version) else { return Ok(()) };
+        let (gaps, provisional) = (&self.cleanup.gaps, &*self.retention.provisional.borrow());
+        let dead = self.progress.note_version((key, written_at), seen, provisional, &self.deleted);
+        self.is_changing |= dead.is_none();
+        if !same || seen.is_some() || self.is_changing {
+            self.survey.end_pile(None, gaps);
+        }
+        match dead.filter(|_| !self.is_changing) {
+            None => self.survey.stop_at(key, self.progress, gaps, &self.snapshot.active),
+            Some(_) if self.survey.enters_gap(gaps, key, &mut self.progress) => {
+                self.decided = false;
+                self.merge.skip_to(self.survey.target())?;
+            }
+            Some(dead) if seen.is_some() => self.survey.pass(key, dead, self.progress),
+            Some(mut dead) => {
+                let rest =
+                    self.survey.pass_unseen((gaps, provisional), (key, written_at), &mut dead, &mut self.progress);
+                self.survey.pass(key, dead, self.progress);
+                if let Some(rest) = rest {
+                    key.clone_into(&mut self.last_key);
+                    self.is_shared = true;
+                    self.merge.skip_versions(&self.last_key, rest)?;
+                }
+            }
+        }
+        self.progress.skipped += u64::from(dead.is_some());
+        Ok(())
     }
 
     #[inline]
@@ -349,8 +370,8 @@ impl Cursor {
                 return Ok(Step::End);
             }
             self.fresh = false;
-            let (key, written_at, is_live) = source.version();
             if self.candidate.is_none() {
+                let key = source.key();
                 if self.survey.enters_gap(&self.cleanup.gaps, key, &mut self.progress) {
                     self.progress.skipped += 1;
                     self.merge
@@ -360,29 +381,46 @@ impl Cursor {
                 (old_versions, self.is_changing) = (0, false);
                 key.clone_into(&mut self.last_key);
             }
-            let first = Candidate { value: None, dead: Dead::default(), skipped: self.progress.skipped };
-            let (candidate, provisional) = (self.candidate.get_or_insert(first), self.retention.provisional.borrow());
-            let seen = self.view.sees(written_at, &provisional);
-            if seen.is_some() {
-                old_versions += 1;
-                self.progress.skipped += u64::from(candidate.value.take().is_some());
-            }
-            if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
-                candidate.value = source.hold(timestamp);
-            } else if let Some(dead) = self.progress.note_version((key, written_at), seen, &provisional, &self.deleted)
-            {
-                candidate.dead.add(dead);
-                self.progress.skipped += 1;
-            } else {
-                self.is_changing = true;
-            }
+            old_versions += u64::from(self.meet_backward()?);
         }
+    }
+
+    /// Lets the current version decide on the candidate, and tells whether the view sees it.
+    #[inline]
+    fn meet_backward(&mut self) -> Result<bool> {
+        let Some(source) = self.merge.current() else { return Ok(false) };
+        let ((key, written_at, is_live), gaps) = (source.version(), &self.cleanup.gaps);
+        let first = || Candidate { value: None, dead: Dead::default(), skipped: self.progress.skipped };
+        let (candidate, provisional) =
+            (self.candidate.get_or_insert_with(first), &*self.retention.provisional.borrow());
+        let seen = self.view.sees(written_at, provisional);
+        if seen.is_some() {
+            self.survey.end_pile(None, gaps);
+            self.progress.skipped += u64::from(candidate.value.take().is_some());
+        }
+        if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
+            candidate.value = source.hold(timestamp);
+        } else if let Some(mut dead) = self.progress.note_version((key, written_at), seen, provisional, &self.deleted) {
+            if seen.is_none()
+                && let Some(rest) =
+                    self.survey.pass_unseen((gaps, provisional), (key, written_at), &mut dead, &mut self.progress)
+            {
+                self.merge.skip_versions(&self.last_key, rest)?;
+            }
+            candidate.dead.add(dead);
+            self.progress.skipped += 1;
+        } else {
+            self.survey.end_pile(None, gaps);
+            self.is_changing = true;
+        }
+        Ok(seen.is_some())
     }
 
     /// Shows the candidate, if it is live; there is none afterwards.
     fn show(&mut self) -> bool {
         let Some(Candidate { value, dead, skipped }) = self.candidate.take() else { return false };
         let before = Progress { skipped, ..self.progress };
+        self.survey.end_pile(value.is_some().then_some(&self.last_key), &self.cleanup.gaps);
         match value.is_some() || self.is_changing {
             true => self.survey.stop_at(&self.last_key, before, &self.cleanup.gaps, &self.snapshot.active),
             false => self.survey.pass(&self.last_key, dead, before),
@@ -512,45 +550,25 @@ impl Cursor {
         self.progress.jumps
     }
 
-    /// The key at which it began, and the one to which it has come.
-    fn keys_walked(&self) -> (&[u8], &[u8]) {
+    fn scan(&self) -> Scan<'_> {
         let forward = self.direction == Direction::Forward;
         let (first, last): (&[u8], &[u8]) = if forward { (&[], KEY_MAX) } else { (KEY_MAX, &[]) };
         let reached = self.merge.current().filter(|_| !self.ended).map(Source::key);
-        (key_of(&self.origin).unwrap_or(first), reached.or(key_of(&self.limit)).unwrap_or(last))
-    }
-
-    fn scan(&self) -> Scan<'_> {
-        let (origin, reached) = self.keys_walked();
+        let (origin, reached) =
+            (key_of(&self.origin).unwrap_or(first), reached.or(key_of(&self.limit)).unwrap_or(last));
         Scan { origin, reached, direction: self.direction, rows: self.progress.found }
     }
 
     fn report(&mut self) {
         let (gaps, progress, has_findings) = (&self.cleanup.gaps, self.progress, self.survey.has_findings());
-        let recorded = match has_findings {
-            true => self.survey.publish(gaps, &self.snapshot, &self.origin, progress, self.ended),
-            false => Recorded::default(),
-        };
+        let recorded =
+            has_findings.then(|| self.survey.publish(gaps, &self.snapshot, &self.origin, progress, self.ended));
         if self.is_lookahead() {
             self.cleanup.lookahead_total.update(|total| total + progress.skipped);
             return self.cleanup.watches.note_lookahead(&self.scan());
         }
-        self.cleanup.skipped_total.update(|total| total + progress.skipped);
-        // A queue has no dead entries until its first jobs are done.
-        let is_poll =
-            |origin: &[u8]| has_findings || progress.found > 0 && (self.is_page || origin.len() <= EDGE_BYTES_MAX);
-        if key_of(&self.origin).is_some_and(is_poll) && (progress.is_short() || recorded.is_discarded) {
-            self.cleanup.watches.note_poll(&self.scan(), &recorded);
-        }
-        let mut dead = progress.skipped - progress.undecided + progress.jumps;
-        // Gaps free no space, and without writes only a cleanup does.
-        if progress.saved > 0 && !progress.has_undecided && gaps.count_scan() {
-            dead += progress.saved.min(u32::MAX.into());
-        }
-        if dead >= SKIPPED_REPORT_MIN.max(progress.found) {
-            let (origin, reached) = self.keys_walked();
-            self.cleanup.note_skipped(origin.min(reached), origin.max(reached), dead);
-        }
+        let report = Report { progress, recorded, origin: key_of(&self.origin), is_page: self.is_page };
+        report.send(&self.cleanup, || self.scan());
     }
 }
 

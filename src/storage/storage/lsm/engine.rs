@@ -212,6 +212,7 @@ impl Engine {
             if provisional.get(at).is_some() {
                 active.note_provisional(at);
             }
+            self.cleanup.gaps.piles.note_versions(Some(at));
             let counted = writes.into_iter().inspect(|&(key, value)| {
                 self.cleanup.gaps.note_write(key, at);
                 if value.is_none() {

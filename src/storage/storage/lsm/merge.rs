@@ -107,24 +107,24 @@ impl Source {
     }
 
     /// See [`Merge::skip_to`]. [`Source::arrive`] must follow.
-    fn skip_to(&mut self, bound: &[u8]) -> Result<()> {
+    fn skip_to(&mut self, bound: &[u8], at: Timestamp) -> Result<()> {
         match self {
             Source::Memory(source) => {
                 match source.forward {
-                    true => source.cursor.seek(bound, Timestamp::MAX),
-                    false => source.cursor.seek_before(Some((bound, Timestamp::MAX))),
+                    true => source.cursor.seek(bound, at),
+                    false => source.cursor.seek_before(Some((bound, at))),
                 }
                 (source.started, source.same_key) = (false, false);
                 Ok(())
             }
-            Source::Run(run) => run.skip_to(bound),
+            Source::Run(run) => run.skip_to(bound, at),
         }
     }
 
     /// See [`Merge::skip_back_to`]. [`Source::arrive`] must follow.
     fn skip_back_to(&mut self, bound: &[u8], seen_by: (&View, &Provisional)) -> Result<()> {
         let (Source::Memory(source), Some((0, key))) = (&mut *self, bound.split_last()) else {
-            return self.skip_to(bound);
+            return self.skip_to(bound, Timestamp::MAX);
         };
         source.cursor.seek_back_to(key, seen_by);
         (source.started, source.same_key) = (false, false);
@@ -289,12 +289,20 @@ impl Merge {
     /// Makes the next step go to the first key at or after `bound`, or, backward, to the last before it. The merge must stand on
     /// a key that this passes.
     pub fn skip_to(&mut self, bound: &[u8]) -> Result<()> {
-        self.skip_by(bound, |source| source.skip_to(bound))
+        self.skip_by(bound, |source| source.skip_to(bound, Timestamp::MAX))
     }
 
     /// Backward: like `skip_to`, but may also pass versions of the key before `bound` that a newer one hides from the view.
     pub fn skip_back_to(&mut self, bound: &[u8], seen_by: (&View, &Provisional)) -> Result<()> {
         self.skip_by(bound, |source| source.skip_back_to(bound, seen_by))
+    }
+
+    /// Makes the current source go on with the versions of its key from `at` down, or, backward, with the newer ones.
+    pub fn skip_versions(&mut self, key: &[u8], at: Timestamp) -> Result<()> {
+        let top = self.order.remove(0);
+        self.waiting.push(top);
+        self.last = None;
+        self.sources[top as usize].skip_to(key, at)
     }
 
     fn skip_by(&mut self, bound: &[u8], skip: impl Fn(&mut Source) -> Result<()>) -> Result<()> {

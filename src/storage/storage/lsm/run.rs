@@ -198,11 +198,10 @@ impl RunCursor {
     }
 
     /// Like [`RunCursor::seek`] for a bound that lies ahead, which is often in the current block.
-    pub fn skip_to(&mut self, bound: &[u8]) -> Result<()> {
-        let target = Some((bound, Timestamp::MAX));
+    pub fn skip_to(&mut self, bound: &[u8], at: Timestamp) -> Result<()> {
+        let target = Some((bound, at));
         if self.stage == Stage::Entry {
-            let found =
-                if self.forward { self.data.seek(bound, Timestamp::MAX) } else { self.data.seek_before(target) };
+            let found = if self.forward { self.data.seek(bound, at) } else { self.data.seek_before(target) };
             if found.map_err(self.data_damage())? {
                 return Ok(());
             }

@@ -5,7 +5,7 @@
 //! An index is named by the first eight bytes of its keys.
 
 use super::index_gaps::{Chain, Gap, IndexGaps, Reader};
-use super::{trace::Trace, undecided::Undecided};
+use super::{piles::Piles, trace::Trace, undecided::Undecided};
 use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::manifest::edit::TableMeta;
@@ -25,6 +25,8 @@ const WRITES_MAX: u64 = 1 << 16;
 /// So many are enough, if the next scan then repeats at most `FORGOTTEN_ENTRIES` steps.
 const WRITES_MIN: u64 = 1 << 12;
 const FORGOTTEN_ENTRIES: u64 = 32;
+/// After so many new gaps with a condition, the adjacent ones are joined, because every poll follows their chain.
+const CONDITIONS_MAX: usize = 256;
 /// A tree counts as idle after so many scans over gaps without a write.
 const IDLE_SCANS: u32 = 4;
 /// The end of an index's name is its partition.
@@ -49,7 +51,10 @@ pub struct Gaps {
     filter: Cell<u64>,
     /// At least their memory: it is only counted exactly when it passes the bound.
     bytes: Cell<usize>,
+    /// The gaps that have gained a condition since those were last joined, and may still have it.
+    conditions: Cell<usize>,
     pub trace: Trace,
+    pub piles: Piles,
     retention: Rc<Retention>,
     idle_scans: Cell<u32>,
     /// The writes that have passed the filter.
@@ -112,7 +117,15 @@ impl Gaps {
     ) {
         self.trace.note_load(span);
         let undecided = version.and_then(|version| self.undecided(version));
-        self.retain(|gap| !touches(&gap.start, &gap.end) || undecided.is_some_and(|it| gap.take_undecided(it)));
+        self.retain(|gap| {
+            match undecided {
+                _ if !touches(&gap.start, &gap.end) => {}
+                Some(versions) if !gap.is_private() => gap.add_undecided(versions),
+                Some(_) | None => return false,
+            }
+            true
+        });
+        self.piles.note_versions(version);
         self.grow(0);
     }
 
@@ -196,12 +209,27 @@ impl Gaps {
         index.writes += u64::from(undecided.is_none());
         if let Some(at) = index.find(key) {
             let most = index.gaps[at].bytes() + 2 * key.len();
-            match undecided {
-                Some(version) => index.note_undecided(at, key, version),
-                None => index.cut(at, key),
-            }
+            let Some(version) = undecided else {
+                index.cut(at, key);
+                drop(indexes);
+                return self.grow(most);
+            };
+            // The last write before a join extends its gap, so that the later ones of a large statement find their version there.
+            let may_split = self.conditions.get() + 1 < CONDITIONS_MAX;
+            let has_split = index.note_undecided(at, key, version, may_split);
             drop(indexes);
-            self.grow(if undecided.is_some() { 3 * most } else { most });
+            if has_split || !may_split {
+                self.count_condition();
+            }
+            self.grow(3 * most);
+        }
+    }
+
+    fn count_condition(&self) {
+        self.conditions.update(|conditions| conditions + 1);
+        if self.conditions.get() >= CONDITIONS_MAX {
+            self.conditions.set(0);
+            self.indexes.borrow_mut().values_mut().for_each(IndexGaps::join_undecided);
         }
     }
 
@@ -227,7 +255,11 @@ impl Gaps {
     pub fn add(&self, gap: Gap) {
         // It may also divide another in two.
         let (index, most) = (head_of(&gap.start, 0), 2 * gap.bytes());
+        let has_condition = gap.condition.is_some();
         self.indexes.borrow_mut().entry(index).or_default().add(gap);
+        if has_condition {
+            self.count_condition();
+        }
         self.filter.update(|filter| filter | bit_of(index));
         self.grow(most);
     }
@@ -347,7 +379,9 @@ impl Gaps {
             !index.gaps.is_empty()
         });
         self.filter.set(indexes.keys().fold(0, |filter, index| filter | bit_of(*index)));
-        self.bytes.set(indexes.values().flat_map(|index| &index.gaps).map(Gap::bytes).sum());
+        let all = || indexes.values().flat_map(|index| &index.gaps);
+        self.bytes.set(all().map(Gap::bytes).sum());
+        self.conditions.update(|most| all().filter(|gap| gap.condition.is_some()).take(most).count());
     }
 }
 

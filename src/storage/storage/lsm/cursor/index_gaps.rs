@@ -14,8 +14,6 @@ const CHAIN_MAX: usize = 12;
 const SPLITS_MAX: u32 = 256;
 /// The assumed entries of the narrow side of a split.
 const NARROW_ENTRIES: u64 = 4;
-/// Until an index has so many gaps with a condition, an undecided write gets its own, so that its decision costs no larger one.
-const CONDITIONS_MAX: usize = 8;
 
 /// A reader's snapshot and the number of the tree's state that it holds, or the least of each that a gap is valid for.
 #[derive(Clone, Copy)]
@@ -86,30 +84,33 @@ impl Gap {
     }
 
     #[inline]
-    fn serves(&mut self, reader: &Reader, provisional: &Provisional) -> bool {
+    pub fn serves(&mut self, reader: &Reader, provisional: &Provisional) -> bool {
         self.since.snapshot <= reader.moment.snapshot
             && self.since.state <= reader.moment.state
             && self.holds(provisional)
             && self.condition.as_ref().is_none_or(|condition| condition.admits(&reader.own))
     }
 
-    /// It gains versions of an open transaction, and no longer serves that one. False if it serves only one, and must lose those keys.
-    pub fn take_undecided(&mut self, versions: Undecided) -> bool {
-        let is_shared = self.condition.as_ref().is_none_or(|condition| condition.is_shared());
-        match &mut self.condition {
-            Some(condition) if is_shared => condition.versions = versions.with(Some(condition.versions)),
-            Some(_) => {}
-            None => self.condition = Some(Condition::new(versions, &[])),
-        }
-        is_shared
+    /// Whether it serves only the transaction that has deleted its rows.
+    pub fn is_private(&self) -> bool {
+        self.condition.as_ref().is_some_and(|condition| !condition.is_shared())
     }
 
-    /// A gap without a condition outlasts every decision, so it joins none that has one.
-    fn may_join(&self, other: &Gap) -> bool {
-        match (&self.condition, &other.condition) {
-            (Some(own), Some(other)) => own.is_shared() && other.is_shared(),
-            (own, other) => own.is_none() && other.is_none(),
+    /// It gains versions of an open transaction, and no longer serves that one. It must not be private.
+    pub fn add_undecided(&mut self, versions: Undecided) {
+        let known = self.condition.as_ref().map(|condition| condition.versions);
+        self.condition = Some(Condition::new(versions.with(known), &[]));
+    }
+
+    /// Extends it over the adjacent gap behind it. Neither may be private.
+    fn join(&mut self, next: Gap) {
+        if let Some(condition) = next.condition {
+            self.add_undecided(condition.versions);
         }
+        self.since.snapshot = self.since.snapshot.max(next.since.snapshot);
+        self.since.state = self.since.state.max(next.since.state);
+        self.is_met |= next.is_met;
+        (self.end, self.entries, self.age) = (next.end, self.entries.saturating_add(next.entries), 0);
     }
 
     /// The order of eviction.
@@ -179,16 +180,37 @@ impl IndexGaps {
         (1..=at).rev().find(is_break).unwrap_or(0)..(at + 1..self.gaps.len()).find(is_break).unwrap_or(self.gaps.len())
     }
 
-    /// An open transaction has written a key of this gap.
-    pub fn note_undecided(&mut self, at: usize, key: &[u8], version: Undecided) {
-        let conditions = || self.gaps.iter().filter(|gap| gap.condition.is_some()).count();
-        if self.gaps[at].condition.is_none() && conditions() < CONDITIONS_MAX {
-            let mut own = self.gaps[at].part(key, &successor(key), 1);
-            own.take_undecided(version);
+    /// An open transaction has written a key of this gap. If it `may_split`, the key gets a gap of its own, so that the commit leaves
+    /// the rest. Tells whether it has.
+    pub fn note_undecided(&mut self, at: usize, key: &[u8], version: Undecided, may_split: bool) -> bool {
+        let gap = &mut self.gaps[at];
+        if gap.is_private() {
             self.cut(at, key);
-            self.gaps.insert(self.gaps.partition_point(|gap| gap.start < own.start), own);
-        } else if !self.gaps[at].take_undecided(version) {
-            self.cut(at, key);
+            return false;
+        } else if !may_split || gap.condition.as_ref().is_some_and(|condition| condition.versions.covers(&version)) {
+            gap.add_undecided(version);
+            return false;
+        }
+        let (mut own, splits) = (gap.part(key, &successor(key), 1), std::mem::take(&mut self.splits));
+        own.add_undecided(version);
+        self.cut(at, key);
+        self.splits = splits;
+        self.gaps.insert(self.gaps.partition_point(|gap| gap.start < own.start), own);
+        true
+    }
+
+    /// In each chain, joins the gaps with shared conditions and all between them.
+    pub fn join_undecided(&mut self) {
+        let mut first = None;
+        for gap in std::mem::take(&mut self.gaps) {
+            let (is_private, has_condition) = (gap.is_private(), gap.condition.is_some());
+            self.gaps.push(gap);
+            let last = self.gaps.len() - 1;
+            first = first.filter(|_| !is_private && self.is_adjacent(last));
+            if has_condition && !is_private {
+                let first = *first.get_or_insert(last);
+                self.gaps.split_off(first + 1).into_iter().for_each(|next| self.gaps[first].join(next));
+            }
         }
     }
 
@@ -271,15 +293,8 @@ impl IndexGaps {
             && let Some(first) = cheapest_join(&self.gaps[from..to])
         {
             let second = self.gaps.remove(from + first + 1);
-            let gap = &mut self.gaps[from + first];
+            self.gaps[from + first].join(second);
             to -= 1;
-            if let Some(condition) = second.condition {
-                gap.take_undecided(condition.versions);
-            }
-            gap.since.snapshot = gap.since.snapshot.max(second.since.snapshot);
-            gap.since.state = gap.since.state.max(second.since.state);
-            gap.is_met |= second.is_met;
-            (gap.end, gap.entries, gap.age) = (second.end, gap.entries.saturating_add(second.entries), 0);
         }
     }
 }
@@ -297,6 +312,7 @@ fn cheapest_join(chain: &[Gap]) -> Option<usize> {
         let later = chain.iter().filter(|gap| gap.since.snapshot > newer.since.snapshot);
         older.entries.saturating_mul(256) / later.map(|gap| gap.entries).fold(1, u64::saturating_add)
     };
-    let pairs = || (0..chain.len() - 1).filter(|at| chain[*at].may_join(&chain[at + 1]));
+    // A gap without a condition outlasts every commit, so it joins none that has one.
+    let pairs = || (0..chain.len() - 1).filter(|at| chain[*at..=at + 1].iter().all(|gap| gap.condition.is_none()));
     pairs().nth(CHAIN_MAX - 1).and_then(|_| pairs().min_by_key(loss))
 }

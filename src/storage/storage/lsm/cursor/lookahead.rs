@@ -57,7 +57,7 @@ async fn look_ahead(engine: &Engine, Lookahead { range, direction, rows, deleted
     }
     // The rows under undecided tombstones are in no gap, so no lost gap would tell of their commit.
     if cursor.progress.has_undecided {
-        engine.cleanup.watches.note_blocked(&cursor.scan());
+        engine.cleanup.watches.note_undecided(&cursor.scan());
         if last_decision() > began_after {
             engine.cleanup.watches.note_decision();
         }

@@ -68,9 +68,10 @@ impl Progress {
         };
         match provisional.get(written_at) {
             Some(Resolution::Open) => {
-                (self.undecided, self.has_undecided) = (self.undecided + 1, true);
-                self.has_passed_newer |= seen.is_none();
-                dead(None, Some(Undecided::of(written_at, seen.is_some(), provisional)))
+                let undecided = Some(Undecided::of(written_at, seen.is_some(), provisional));
+                self.undecided += 1;
+                self.pass_undecided(undecided);
+                dead(None, undecided)
             }
             Some(Resolution::Committed(_)) | None if seen.is_none() => {
                 self.has_passed_newer = true;
@@ -84,7 +85,13 @@ impl Progress {
     #[inline]
     pub fn pass(&mut self, chain: &Chain<'_>) {
         self.saved = self.saved.saturating_add(chain.entries);
-        if let Some(undecided) = chain.undecided {
+        self.pass_undecided(chain.undecided);
+    }
+
+    /// The cursor passes these versions.
+    #[inline]
+    pub fn pass_undecided(&mut self, undecided: Option<Undecided>) {
+        if let Some(undecided) = undecided {
             (self.has_undecided, self.has_passed_newer) = (true, self.has_passed_newer || undecided.has_unseen);
         }
     }

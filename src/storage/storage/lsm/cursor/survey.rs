@@ -7,12 +7,18 @@
 use super::STEPS_PER_SEEK;
 use super::index_gaps::{Chain, Gap, Moment, Reader, set_bound};
 use super::margin::{Margins, bound_of};
+use super::piles::Pile;
 use super::progress::{Dead, Progress};
 use super::undecided::Condition;
 use super::{gaps::Gaps, sources::is_beyond, trace::Trace, watches::ROWS_MAX};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::{
-    arena::Mark, head::head_of, memtable::Memtable, retention::View, spare::Spare, version::Snapshot,
+    arena::Mark,
+    head::head_of,
+    memtable::Memtable,
+    retention::{Provisional, View},
+    spare::Spare,
+    version::Snapshot,
 };
 use std::ops::{Bound, Range};
 use std::rc::Rc;
@@ -102,6 +108,8 @@ pub struct Runs {
     versioned: Vec<(Range<usize>, Timestamp)>,
     /// See [`NextGap::Known`].
     before_next: Vec<u8>,
+    /// That of the current key, if `Survey::has_pile`.
+    pile: Pile,
 }
 
 /// Appends a bound, and returns its place.
@@ -214,6 +222,7 @@ pub struct Survey {
     is_in_run: bool,
     /// The cursor has met no entry and no gap yet.
     is_at_origin: bool,
+    has_pile: bool,
     next_gap: NextGap,
     runs: Option<Box<Runs>>,
     pub spare: Rc<Spare>,
@@ -232,6 +241,7 @@ impl Survey {
             forward,
             is_in_run: false,
             is_at_origin: true,
+            has_pile: false,
             next_gap,
             runs: None,
             spare,
@@ -369,6 +379,43 @@ impl Survey {
         })
     }
 
+    /// The cursor meets a version that it does not see, and that is not too new. If that lies in a known pile, this adds the pile to
+    /// `dead`, and returns the timestamp from which the cursor must go on.
+    pub fn pass_unseen(
+        &mut self,
+        (gaps, provisional): (&Gaps, &Provisional),
+        (key, version): (&[u8], Timestamp),
+        dead: &mut Dead,
+        progress: &mut Progress,
+    ) -> Option<Timestamp> {
+        if progress.found >= ROWS_MAX {
+            return None;
+        }
+        let pile = &mut self.runs.get_or_insert_with(|| self.spare.dead_runs()).pile;
+        if !std::mem::replace(&mut self.has_pile, true) {
+            *pile = Pile::default();
+        }
+        pile.add(Pile::of(version, *dead));
+        // Most rows have a single one.
+        let known = (pile.versions > 1).then(|| gaps.piles.find(key, version, &self.reader, provisional))??;
+        pile.add(known);
+        dead.add(known.dead);
+        progress.pass_undecided(known.dead.undecided);
+        Some(if self.forward { Timestamp(known.oldest.0 - 1) } else { known.newest })
+    }
+
+    /// The cursor has come to another key or another kind of version. `row` is the key if the versions so far lay on top of a row.
+    #[inline]
+    pub fn end_pile(&mut self, row: Option<&[u8]>, gaps: &Gaps) {
+        if std::mem::take(&mut self.has_pile)
+            && let Some((key, runs)) = row.zip(self.runs.as_ref())
+            && runs.pile.is_high()
+            && !gaps.trace.may_be_written(key, self.last_write)
+        {
+            gaps.piles.add(key, &runs.pile, &self.reader);
+        }
+    }
+
     /// Forward: false if [`Survey::leaves_row`] need not be asked.
     #[inline]
     pub fn expects_gap(&self) -> bool {
@@ -463,7 +510,14 @@ impl Survey {
                 if progress.takes_margins() {
                     runs.join_to_rows(gaps, &margins);
                 }
-                (recorded.entries, recorded.are_first) = (entries, known == Some(0));
+                // A lookahead would put its own gaps in the place of those that serve this transaction.
+                if !runs
+                    .finished
+                    .iter()
+                    .any(|run| run.dead.undecided.is_some_and(|it| it.own(&self.reader.own).is_some()))
+                {
+                    (recorded.entries, recorded.are_first) = (entries, known == Some(0));
+                }
             } else {
                 let lost = runs.finished[runs.recorded..].iter().filter(|run| run.rows < ROWS_MAX);
                 let early: u64 = lost.map(|run| run.entries).sum();

@@ -16,14 +16,16 @@ pub struct Undecided {
     newest: Timestamp,
     /// The number of a decision up to which none was committed.
     checked: u64,
-    /// Some are no deletes of the reader's own transaction.
+    /// Some are deletes of the reader's own transaction, and some are not.
+    pub has_seen: bool,
     pub has_unseen: bool,
 }
 
 impl Undecided {
     /// The version must be open.
     pub fn of(version: Timestamp, is_seen: bool, provisional: &Provisional) -> Undecided {
-        Undecided { oldest: version, newest: version, checked: provisional.last_decision(), has_unseen: !is_seen }
+        let checked = provisional.last_decision();
+        Undecided { oldest: version, newest: version, checked, has_seen: is_seen, has_unseen: !is_seen }
     }
 
     /// Adds these to others.
@@ -32,12 +34,18 @@ impl Undecided {
             oldest: self.oldest.min(others.oldest),
             newest: self.newest.max(others.newest),
             checked: self.checked.min(others.checked),
+            has_seen: self.has_seen || others.has_seen,
             has_unseen: self.has_unseen || others.has_unseen,
         })
     }
 
+    /// Whether their range has that of the others.
+    pub fn covers(&self, others: &Undecided) -> bool {
+        self.oldest <= others.oldest && others.newest <= self.newest
+    }
+
     /// The count and the last of a reader's own versions in the range. These tell which ones it sees.
-    fn own(&self, own: &[Timestamp]) -> Option<(usize, Timestamp)> {
+    pub fn own(&self, own: &[Timestamp]) -> Option<(usize, Timestamp)> {
         let within = &own[own.partition_point(|at| *at < self.oldest)..own.partition_point(|at| *at <= self.newest)];
         Some((within.len(), *within.last()?))
     }
@@ -47,6 +55,7 @@ impl Undecided {
 #[derive(Clone)]
 pub struct Condition {
     pub versions: Undecided,
+    /// Those of the reader that has found the gap. They may all lie outside it.
     own: Option<(usize, Timestamp)>,
 }
 
@@ -58,12 +67,12 @@ impl Condition {
 
     /// Whether it admits the readers without provisional versions, and not just one transaction.
     pub fn is_shared(&self) -> bool {
-        self.own.is_none()
+        !self.versions.has_seen
     }
 
     /// Whether a reader with these provisional versions sees the same ones.
     pub fn admits(&self, own: &[Timestamp]) -> bool {
-        self.versions.own(own) == self.own
+        self.versions.own(own).map_or(self.is_shared(), |own| Some(own) == self.own)
     }
 
     /// Looks at the decisions since the last call. A rollback changes nothing for the readers that did not see its versions.

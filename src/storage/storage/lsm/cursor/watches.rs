@@ -69,7 +69,7 @@ struct Watch {
     deletes: u32,
     deleted: Vec<u8>,
     /// A lookahead has passed an undecided version, and must run again after the next decision.
-    is_blocked: bool,
+    awaits_decision: bool,
     wants_more: bool,
     /// Since the last poll.
     lookaheads: u32,
@@ -104,7 +104,7 @@ impl Watch {
     }
 
     fn has_deletes(&self) -> bool {
-        self.deletes > 0 || self.is_blocked
+        self.deletes > 0 || self.awaits_decision
     }
 
     fn lookahead(&self) -> Lookahead {
@@ -160,7 +160,8 @@ impl Watches {
         let (Some(watch), is_new) = (watches.back_mut(), place.is_none()) else { return };
         if is_new {
             (watch.index, watch.forward) = (poll.index(), poll.forward());
-            (watch.activity, watch.deletes, watch.is_blocked, watch.wants_more) = (Activity::None, 0, false, false);
+            (watch.activity, watch.deletes, watch.awaits_decision, watch.wants_more) =
+                (Activity::None, 0, false, false);
         }
         if recorded.entries >= FEW_ENTRIES {
             watch.activity = watch.activity.max(Activity::DeadEntries);
@@ -198,17 +199,17 @@ impl Watches {
     }
 
     /// A lookahead has passed an undecided version.
-    pub(super) fn note_blocked(&self, scan: &Scan<'_>) {
+    pub(super) fn note_undecided(&self, scan: &Scan<'_>) {
         let mut watches = self.watches.borrow_mut();
         if let Some(place) = scan.place_in(&watches) {
-            watches[place].is_blocked = true;
+            watches[place].awaits_decision = true;
         }
     }
 
     /// A transaction with provisional versions has committed or rolled back.
     pub fn note_decision(&self) {
-        for watch in self.watches.borrow_mut().iter_mut().filter(|watch| watch.is_blocked) {
-            (watch.is_blocked, watch.deletes) = (false, watch.deletes.max(DELETES_MIN));
+        for watch in self.watches.borrow_mut().iter_mut().filter(|watch| watch.awaits_decision) {
+            (watch.awaits_decision, watch.deletes) = (false, watch.deletes.max(DELETES_MIN));
             self.wanted.set();
         }
     }

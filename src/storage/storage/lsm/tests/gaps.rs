@@ -454,10 +454,24 @@ impl Model {
         self.open[number].push((at, writes));
     }
 
+    /// A transaction writes some rows in so many statements that they get piles.
+    fn spill_often(&mut self) {
+        let number = self.random.below(2) as usize;
+        let rows = self.writes(Some(number));
+        for _ in 0..6 {
+            let (at, is_live) = (self.tick(), !self.random.one_in(4));
+            let writes =
+                rows.keys().map(|row| (*row, is_live.then(|| format!("{row} {}", at.0).into_bytes()))).collect();
+            self.lsm.engine().options.retention.provisional.borrow_mut().set(at, Resolution::Open);
+            self.apply(&writes, at);
+            self.open[number].push((at, writes));
+        }
+    }
+
     /// A scan of an open transaction, whose statement may have begun before its last writes. It must notice those of the other.
     async fn scan_in_transaction(&mut self) -> bool {
         let number = self.random.below(2) as usize;
-        let (versions, older) = (&self.open[number], if self.random.one_in(3) { 1 } else { 0 });
+        let (versions, older) = (&self.open[number], self.random.below(12).saturating_sub(6) as usize);
         let (own, writes): (Vec<_>, Vec<_>) = versions[..versions.len().saturating_sub(older)].iter().cloned().unzip();
         let rows = self.states[0].1.clone().into_iter().chain(writes.into_iter().flatten()).collect();
         let range = self.begin_scan_of(View { snapshot: Timestamp(self.now), own: own.into() }, &rows);
@@ -545,6 +559,7 @@ impl Model {
             40..44 if !self.keeps_gaps => env.sleep(Duration::from_micros(self.random.below(300))).await,
             44 if self.locked(None).next().is_none() => self.update_often(),
             2..10 if !self.keeps_gaps => self.transact(env).await,
+            55..57 if !self.keeps_gaps => self.spill_often(),
             10..14 | 45..55 => return self.scan_in_transaction().await,
             14..40 => {
                 let (at, writes) = (self.tick(), self.writes(None));

@@ -1,7 +1,7 @@
 //! Polls seek past the versions of open transactions, and find the rows that their decisions bring or bring back.
 
 use super::gaps::{DIRECTIONS, cost};
-use super::{open, row_key, simulated, write_rows};
+use super::{open, row_key, scan, simulated, write_rows};
 use crate::base::{pack::Pack, time::Timestamp};
 use crate::env::Env;
 use crate::storage::log::LogPosition;
@@ -184,18 +184,123 @@ fn a_lookahead_finds_the_gap_that_a_commit_has_ended() {
     }
 }
 
+/// Each producer commits some jobs among those of the idle transaction, and they are done before the next poll.
+#[test]
+fn the_commits_of_other_transactions_leave_the_gap_of_an_idle_one() {
+    for (idle, jobs) in [(0, 20), (0, 200), (8, 20), (1000, 1), (1000, 20)] {
+        simulated(|env| async move {
+            let lsm = purged_queue(&env).await;
+            spill(&lsm, (0..idle).map(|row| 2 * row + 1), Some(b"job"), 10);
+            cost(&lsm, 4, Direction::Forward).await;
+            for at in (20..320).step_by(10) {
+                let rows = (0..jobs).map(|job| 2 * (at / 10 + 4 * job));
+                spill(&lsm, rows.clone(), Some(b"job"), at);
+                register(&lsm, &[at], Resolution::Committed(Timestamp(at + 1)));
+                lsm.note_decisions();
+                let (found, steps) = cost(&lsm, at + 1, Direction::Forward).await;
+                assert!(found as u64 == jobs + 1 && steps <= 4 * jobs + 4, "{idle}, {jobs}: {steps} steps at {at}");
+                rows.for_each(|row| write_rows(&lsm, 1, row..row + 1, None, at + 2));
+                cost(&lsm, at + 2, Direction::Forward).await;
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// The poller has spilled elsewhere, between two statements of the idle transaction, or has deleted its own inserts.
+#[test]
+fn no_lookahead_takes_its_gap_from_a_transaction_that_has_spilled() {
+    for (direction, own) in
+        DIRECTIONS.into_iter().flat_map(|direction| [(direction, &[11][..]), (direction, &[10, 12])])
+    {
+        simulated(|env| async move {
+            let lsm = purged_queue(&env).await;
+            spill(&lsm, (1..2000).step_by(2), Some(b"job"), 10);
+            spill(&lsm, (1..2000).step_by(2), None, 12);
+            assert!(scan_as(&lsm, own, direction).await.1 >= 4000, "the control");
+            for reader in [own, if own == [11] { &[] } else { own }, own] {
+                env.sleep(Duration::from_millis(10)).await;
+                let (rows, steps, _) = scan_as(&lsm, reader, direction).await;
+                assert!(rows == 1 && steps <= 2, "{direction:?}, {own:?}, {reader:?}: {steps} steps");
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// A load has one version for all its parts, and the first goes to another table.
+#[test]
+fn a_transaction_sees_what_it_loads_into_a_gap_that_has_served_it() {
+    simulated(|env| async move {
+        let lsm = purged_queue(&env).await;
+        [10, 12].into_iter().for_each(|version| spill(&lsm, (version..2000).step_by(10), Some(b"job"), version));
+        register(&lsm, &[11], Resolution::Open);
+        assert_eq!(scan_as(&lsm, &[11], Direction::Forward).await.0, 1);
+        load(&env, &lsm, 1001..1002, 11, false).await;
+        assert_eq!(scan_as(&lsm, &[11], Direction::Forward).await.0, 2);
+        lsm.close().await.unwrap();
+    });
+}
+
+#[test]
+fn polls_seek_past_the_versions_that_a_transaction_has_piled_on_a_row() {
+    let ends = [Resolution::Aborted, Resolution::Committed(Timestamp(1000))];
+    let cases = ends.into_iter().flat_map(|end| [(end, false), (end, true)]);
+    for ((end, is_flushed), direction) in cases.flat_map(|case| DIRECTIONS.map(|it| (case, it))) {
+        simulated(|env| async move {
+            let (lsm, versions) = (open(&env, &Options::new("/lsm", 64 << 20)).await, Vec::from_iter(10..610));
+            write_rows(&lsm, 1, 0..3, Some(b"job"), 2);
+            for part in versions.chunks(300) {
+                // The last statement deletes the jobs.
+                part.iter().for_each(|at| spill(&lsm, 0..3, (*at < 609).then_some(&[7; 100][..]), *at));
+                if is_flushed && part[0] == 10 {
+                    lsm.flush().await.unwrap();
+                }
+                assert!(scan_as(&lsm, &[], direction).await.1 >= 900, "the control");
+                let (rows, steps, has_passed_newer) = scan_as(&lsm, &[], direction).await;
+                assert!(rows == 3 && steps <= 12 && has_passed_newer, "{direction:?}, {is_flushed}: {steps} steps");
+            }
+            assert_eq!(scan(&lsm, 1, 700, direction).await, [b"job"; 3]);
+            assert_eq!(scan_as(&lsm, &versions, direction).await.0, 0);
+            register(&lsm, &versions, end);
+            let (rows, steps) = cost(&lsm, 1000, direction).await;
+            assert!(if end == Resolution::Aborted { rows == 3 && steps <= 12 } else { rows == 0 }, "{rows}, {steps}");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// A new leader's clock may be behind the versions that the old one has rolled back.
+#[test]
+fn a_version_that_lands_in_a_pile_is_found() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        write_rows(&lsm, 1, 0..1, Some(b"job"), 2);
+        let versions = Vec::from_iter((10..50).step_by(2));
+        versions.iter().for_each(|at| spill(&lsm, 0..1, Some(b"lost"), *at));
+        register(&lsm, &versions, Resolution::Aborted);
+        assert_eq!(
+            [cost(&lsm, 60, Direction::Forward).await, cost(&lsm, 60, Direction::Forward).await],
+            [(1, 20), (1, 2)]
+        );
+        write_rows(&lsm, 1, 0..1, Some(b"new"), 21);
+        assert_eq!(scan(&lsm, 1, 60, Direction::Forward).await, [b"new"]);
+        lsm.close().await.unwrap();
+    });
+}
+
 /// Each poll adds a gap to those of the earlier ones, so that some are joined.
 #[test]
 fn joined_gaps_end_with_the_commit_of_any_of_their_transactions() {
-    for committed in 0..20 {
+    for committed in [0, 1, 100, 255, 256, 299] {
         simulated(|env| async move {
             let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-            for number in 0..20 {
+            for number in 0..300 {
                 spill(&lsm, 10 * number..10 * number + 10, Some(b"job"), 10 + number);
                 assert!(scan_as(&lsm, &[], Direction::Forward).await.1 <= 12);
             }
-            register(&lsm, &[10 + committed], Resolution::Committed(Timestamp(100)));
-            assert_eq!(cost(&lsm, 100, Direction::Forward).await.0, 10);
+            register(&lsm, &[10 + committed], Resolution::Committed(Timestamp(1000)));
+            assert_eq!(cost(&lsm, 1000, Direction::Forward).await.0, 10);
             lsm.close().await.unwrap();
         });
     }
