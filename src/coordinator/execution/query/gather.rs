@@ -82,7 +82,7 @@ pub struct Query {
     pub in_background: bool,
     /// No transaction needs to repeat its reads, so it may send them to other tablets than it has recorded (`reroute.rs`).
     pub follows_moves: bool,
-    /// Its short scans may do without fragments.
+    /// Its short scans may do without fragments; in a cluster, only first rounds (`rounds.rs`).
     pub(crate) reads_directly: bool,
     searches: MapSearches,
     pub(crate) followers: Option<Rc<Followers>>,

@@ -38,7 +38,7 @@ use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
 
 /// Each round has so many times the limit of the one before.
 const GROWTH: usize = 8;
-/// Between nodes a fragment saves calls, because it filters. But it reads a whole page of each tablet, which is too much for more than these.
+/// A fragment reads a whole page of each tablet, which is too much for more than these.
 const FEW_TABLETS: usize = 8;
 
 /// Such a scan with its current round.
@@ -149,8 +149,12 @@ impl Rounds {
         let context = &parent.fragment_context;
         self.direct = Direct::Over;
         let extent = parent.reads_directly.then(|| Extent::of_first(&self.gather, self.limit, context)).flatten()?;
+        let is_remote = !scan::is_single_node(&core.shard);
+        if is_remote && !scan::only_picks_columns(&self.gather.input) {
+            return None;
+        }
         let targets = targets_of(&self.gather, &context.session.catalog, context).ok()?;
-        if !scan::is_single_node(&core.shard) && targets.len() <= FEW_TABLETS {
+        if is_remote && targets.len() <= FEW_TABLETS {
             return None;
         }
         let reading = scan::read(&core.shard, (&self.gather.input, &targets), extent, (context, parent.view));
