@@ -253,7 +253,10 @@ impl Cursor {
             let seen = self.view.sees(written_at, &self.retention.provisional.borrow());
             self.decided = seen.is_some();
             if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
-                self.survey.end_pile(same.then_some(key), &self.cleanup.gaps);
+                match same && !self.is_changing {
+                    true => self.survey.record_pile(key, timestamp, &self.cleanup.gaps),
+                    false => self.survey.drop_pile(),
+                }
                 self.survey.stop_at(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
                 (self.timestamp, self.progress.found) = (timestamp, self.progress.found + 1);
                 return Ok(Step::Entry);
@@ -272,8 +275,8 @@ impl Cursor {
         let (gaps, provisional) = (&self.cleanup.gaps, &*self.retention.provisional.borrow());
         let dead = self.progress.note_version((key, written_at), seen, provisional, &self.deleted);
         self.is_changing |= dead.is_none();
-        if !same || seen.is_some() || self.is_changing {
-            self.survey.end_pile(None, gaps);
+        if !same || seen.is_some() {
+            self.survey.drop_pile();
         }
         match dead.filter(|_| !self.is_changing) {
             None => self.survey.stop_at(key, self.progress, gaps, &self.snapshot.active),
@@ -395,7 +398,7 @@ impl Cursor {
             (self.candidate.get_or_insert_with(first), &*self.retention.provisional.borrow());
         let seen = self.view.sees(written_at, provisional);
         if seen.is_some() {
-            self.survey.end_pile(None, gaps);
+            self.survey.drop_pile();
             self.progress.skipped += u64::from(candidate.value.take().is_some());
         }
         if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
@@ -410,7 +413,6 @@ impl Cursor {
             candidate.dead.add(dead);
             self.progress.skipped += 1;
         } else {
-            self.survey.end_pile(None, gaps);
             self.is_changing = true;
         }
         Ok(seen.is_some())
@@ -420,7 +422,10 @@ impl Cursor {
     fn show(&mut self) -> bool {
         let Some(Candidate { value, dead, skipped }) = self.candidate.take() else { return false };
         let before = Progress { skipped, ..self.progress };
-        self.survey.end_pile(value.is_some().then_some(&self.last_key), &self.cleanup.gaps);
+        match value.as_ref().filter(|_| !self.is_changing) {
+            Some(row) => self.survey.record_pile(&self.last_key, row.timestamp(), &self.cleanup.gaps),
+            None => self.survey.drop_pile(),
+        }
         match value.is_some() || self.is_changing {
             true => self.survey.stop_at(&self.last_key, before, &self.cleanup.gaps, &self.snapshot.active),
             false => self.survey.pass(&self.last_key, dead, before),

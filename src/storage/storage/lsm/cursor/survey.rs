@@ -404,15 +404,20 @@ impl Survey {
         Some(if self.forward { Timestamp(known.oldest.0 - 1) } else { known.newest })
     }
 
-    /// The cursor has come to another key or another kind of version. `row` is the key if the versions so far lay on top of a row.
+    /// The versions that the cursor has just passed do not lie directly on a row.
     #[inline]
-    pub fn end_pile(&mut self, row: Option<&[u8]>, gaps: &Gaps) {
+    pub fn drop_pile(&mut self) {
+        self.has_pile = false;
+    }
+
+    /// They do. A reader with versions of its own records no pile, because the row may be one of them, whose commit time is unknown.
+    #[inline]
+    pub fn record_pile(&mut self, key: &[u8], row_time: Timestamp, gaps: &Gaps) {
         if std::mem::take(&mut self.has_pile)
-            && let Some((key, runs)) = row.zip(self.runs.as_ref())
-            && runs.pile.is_high()
+            && let Some(runs) = self.runs.as_ref().filter(|_| self.reader.own.is_empty())
             && !gaps.trace.may_be_written(key, self.last_write)
         {
-            gaps.piles.add(key, &runs.pile, &self.reader);
+            gaps.piles.add(key, &runs.pile, row_time, self.reader.moment.state);
         }
     }
 

@@ -124,7 +124,10 @@ impl Model {
     /// A transaction writes some rows in so many statements that they get piles.
     fn spill_often(&mut self) {
         let number = self.random.below(2) as usize;
-        let rows = self.writes(Some(number));
+        // Mostly the same ones, so that a pile lies on what an earlier transaction has left.
+        let is_free = |row: &u64| self.locked(Some(number)).all(|locked| locked != *row);
+        let mut rows = Rows::from_iter((8..11).filter(is_free).map(|row| (row, None)));
+        rows.extend(self.writes(Some(number)));
         for _ in 0..6 {
             let (at, is_live) = (self.tick(), !self.random.one_in(4));
             let writes =

@@ -270,6 +270,51 @@ fn polls_seek_past_the_versions_that_a_transaction_has_piled_on_a_row() {
     }
 }
 
+/// The row's transaction has rolled back to a savepoint before its commit, so a version of the pile is older than that commit.
+#[test]
+fn a_flush_that_gives_a_row_its_commit_time_does_not_move_it_into_a_pile() {
+    for (direction, snapshot) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, 5), (direction, 50)]) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            write_rows(&lsm, 1, 0..1, Some(b"old"), 2);
+            spill(&lsm, 0..1, Some(b"new"), 10);
+            spill(&lsm, 0..1, Some(b"undone"), 11);
+            register(&lsm, &[11], Resolution::Aborted);
+            register(&lsm, &[10], Resolution::Committed(Timestamp(12)));
+            (20..40).for_each(|version| spill(&lsm, 0..1, Some(b"open"), version));
+            cost(&lsm, snapshot, direction).await;
+            lsm.flush().await.unwrap();
+            let (_, steps) = cost(&lsm, 50, Direction::Forward).await;
+            assert_eq!(steps <= 3, snapshot == 50, "{direction:?}: {steps} steps");
+            for direction in DIRECTIONS {
+                assert_eq!(scan(&lsm, 1, 50, direction).await, [b"new"], "{direction:?}, {snapshot}");
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_few_piles_too_many_cost_a_few() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        for table in [1, 2] {
+            write_rows(&lsm, table, 0..65, Some(b"job"), 2);
+        }
+        for version in 10..60 {
+            spill(&lsm, 0..65, Some(b"job"), version);
+            write_rows(&lsm, 2, 0..65, Some(b"job"), version);
+        }
+        let mut rounds = Vec::new();
+        for _ in 0..5 {
+            scan(&lsm, 2, 4, Direction::Forward).await;
+            rounds.push(cost(&lsm, 4, Direction::Forward).await.1);
+        }
+        assert!(rounds[0] == 65 * 50 && rounds[1..].iter().all(|steps| *steps < rounds[0] / 4), "{rounds:?}");
+        lsm.close().await.unwrap();
+    });
+}
+
 /// A new leader's clock may be behind the versions that the old one has rolled back.
 #[test]
 fn a_version_that_lands_in_a_pile_is_found() {
