@@ -5,15 +5,12 @@
 
 use super::one_row::{changed_one, commits_alone};
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::TabletId, time::Timestamp, value::Value},
+    base::{batch::Batch, boxed::boxed, features::Feature, ids::TabletId, time::Timestamp, value::Value},
     catalog::{Keyspace, index_keyspace::only_tablet},
     coordinator::execution::{
         Execution,
         query::kept::Kept,
-        read::{
-            candidates::{Candidates, read_candidates},
-            reads_raft_only,
-        },
+        read::{candidates::Candidates, reads_raft_only},
         write::hold_table,
     },
     error::{Effect, Result},
@@ -45,12 +42,14 @@ pub async fn run_claim(
         return Ok(None);
     };
     let run = Run { program, keyspace, arguments };
+    let candidates = Candidates::open(execution, &program.pages[0]);
     for page in &program.pages {
-        let Some(candidates) = boxed(read_candidates(execution, page, &context)).await else { break };
-        match run.offer_all(execution, &candidates).await? {
+        let Some(candidates) = &candidates else { break };
+        let Some((rows, is_partial)) = boxed(candidates.read(execution, page, &context)).await else { break };
+        match run.offer_all(execution, &rows, candidates.snapshot.timestamp()).await? {
             Applied::Changed(returned) => return Ok(Some(changed_one(statement, returned))),
             Applied::GaveUp => return Ok(None),
-            Applied::Unchanged if candidates.is_partial => {}
+            Applied::Unchanged if is_partial => {}
             Applied::Unchanged => {
                 // As any change without rows, it waits for the locks of its table.
                 boxed(hold_table(execution, &change.table)).await?;
@@ -80,15 +79,14 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Offers rows until one is changed.
-    async fn offer_all(&self, execution: &Execution<'_>, candidates: &Candidates) -> Result<Applied> {
-        let (program, rows) = (self.program, &candidates.rows);
+    async fn offer_all(&self, execution: &Execution<'_>, rows: &Batch, snapshot: Timestamp) -> Result<Applied> {
+        let program = self.program;
         let locate = |row| program.locate(&rows.columns[program.key_column].value(row), self.keyspace);
         // An expression may have left a warning, which rules out a commit in the call.
         let located = (0..rows.rows).map(locate).collect::<Option<Vec<_>>>().filter(|_| commits_alone(execution));
         let Some(mut left) = located else { return Ok(Applied::GaveUp) };
         while let Some(&(tablet, _)) = left.first() {
-            let ClaimOutcome { applied, skipped, committed } =
-                self.offer(execution, &left, candidates.snapshot.timestamp()).await?;
+            let ClaimOutcome { applied, skipped, committed } = self.offer(execution, &left, snapshot).await?;
             left.extract_if(.., |row| row.0 == tablet).take(skipped as usize).for_each(drop);
             if let (Some(at), Some((_, key))) = (committed, left.first()) {
                 execution.connection.core.shard.router().note_commit(at);

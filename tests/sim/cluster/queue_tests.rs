@@ -350,7 +350,7 @@ fn polls_of_timers_step_over_few_of_the_cancelled_ones() {
     });
 }
 
-/// These polls read the whole queue, some of it twice.
+/// These polls read the whole queue.
 #[test]
 fn polls_step_over_few_entries_among_scattered_jobs_that_were_updated_or_are_locked() {
     let setup = &[
@@ -376,6 +376,59 @@ fn polls_step_over_few_entries_among_scattered_jobs_that_were_updated_or_are_loc
         queue.run(&insert("10, 1800, 20")).await;
         let (_, steps) = queue.run(&idle).await;
         assert!(steps > STEPS_MAX, "the control: new jobs end the gaps, but the poll took {steps} steps");
+    });
+}
+
+/// A snapshot keeps all versions of the jobs in an SSTable.
+#[test]
+fn a_poll_that_finds_no_free_job_takes_one_step_for_each_updated_one() {
+    const UPDATE: &str = "UPDATE job SET state = state + 1";
+    const JOBS: &str = "INSERT INTO job SELECT g, g, 0, g FROM generate_series(1, 90) g";
+    with_queue(&[JOBS, UPDATE, UPDATE, UPDATE, UPDATE, UPDATE, UPDATE, UPDATE, "VACUUM job"], async |queue| {
+        let mut other = queue.meter.session(0, 0);
+        for filter in ["WHERE state = 0", ""] {
+            for direction in ["ASC", "DESC"] {
+                let next =
+                    format!("SELECT id FROM job {filter} ORDER BY id {direction} LIMIT 1 FOR UPDATE SKIP LOCKED");
+                for (poll, expected) in
+                    [(format!("DELETE FROM job WHERE id = ({next})"), "DELETE 0"), (next, "SELECT 0")]
+                {
+                    let (result, steps) = queue.run(&poll).await;
+                    assert!(result == expected && (80..=90).contains(&steps), "{poll}: {result}, {steps} steps");
+                }
+            }
+            if !filter.is_empty() {
+                ask(&mut other, "BEGIN; SELECT id FROM job FOR UPDATE").await.unwrap();
+            }
+        }
+    });
+}
+
+/// Each has deleted the jobs that it had inserted, and both lie between those of the other.
+#[test]
+fn transactions_that_have_spilled_poll_in_turns() {
+    with_spills(&["INSERT INTO job VALUES (9000, 9000)"], async |queue| {
+        let poll = "SELECT id FROM job ORDER BY due LIMIT 1";
+        let mut sessions = [0, 1, 2].map(|_| queue.meter.session(0, 0));
+        for (first, session) in (1..3).zip(&mut sessions) {
+            ask(session, &format!("BEGIN; {}", insert(&format!("{first}, 6000, 2")))).await.unwrap();
+        }
+        for session in &mut sessions[..2] {
+            ask(session, "DELETE FROM job WHERE id < 9000").await.unwrap();
+        }
+        let before = queue.all_steps();
+        for round in 0..3 {
+            for session in &mut sessions {
+                std::mem::swap(&mut queue.worker, session);
+                match round {
+                    0 => drop(queue.run(poll).await),
+                    _ => queue.poll(poll, 9000).await,
+                }
+                std::mem::swap(&mut queue.worker, session);
+                queue.meter.scenario.env.sleep(Duration::from_millis(10)).await;
+            }
+        }
+        assert!(queue.all_steps() - before > 20_000, "the control: the first poll of each meets the dead entries");
     });
 }
 

@@ -84,7 +84,7 @@ pub(super) async fn union<'a>(run: &mut Run<'a>, parts: &'a [Chain], joined: &[V
             _ => return Err(Stop::Declined),
         };
         let Run { shard, catalog, parameters, context, view, .. } = *run;
-        let mut own = Run { shard, catalog, parameters, context, view, mode, reads: Reads::default() };
+        let mut own = Run { shard, catalog, parameters, context, view, mode, reads: Reads::default(), pages: None };
         reading.push(Box::pin(async move {
             let rows = steps::chain(&mut own, part, joined).await;
             rows.map(|rows| (rows, own.reads))

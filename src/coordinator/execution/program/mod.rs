@@ -7,11 +7,14 @@
 mod keys;
 mod lists;
 mod neighbours;
+mod pages;
 mod probes;
 mod range;
 pub(super) mod scan;
 mod steps;
 pub(super) mod term;
+
+pub(super) use {pages::Pages, range::SHORT_ENTRIES_MAX};
 
 use super::{admission::followers::Followers, query::inner_plan::with_slots, read::key_batches::KeyBatches};
 use crate::{
@@ -93,6 +96,8 @@ pub(super) struct Run<'a> {
     pub view: ReadView,
     pub mode: Mode<'a>,
     pub reads: Reads<'a>,
+    /// If it reads one of several pages of a range.
+    pub pages: Option<&'a Pages>,
 }
 
 /// What a run has read.

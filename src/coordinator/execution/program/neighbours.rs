@@ -127,7 +127,7 @@ impl Window {
         probes.add_tablet(tablet);
         probes.call.reverse = reverse;
         push_range(&start, end.as_deref(), &mut probes.call.ranges);
-        let reply = ask(run, probes.layout, probes.call).await.ok()?;
+        let reply = ask(run, probes.layout, None, probes.call).await.ok()?;
         let mut rows = Vec::from_iter(entries(&reply).map(|(key, row)| (key.to_vec(), row.to_vec())));
         if reverse {
             rows.reverse();

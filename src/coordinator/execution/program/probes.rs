@@ -4,7 +4,7 @@
 //! reply that fills its share, entries of that core may be missing. If the page reaches so far, the core is asked for the rest, at the
 //! same snapshot.
 
-use super::{Flow, Mode, Read, Run, Stop};
+use super::{Flow, Mode, Pages, Read, Run, Stop};
 use crate::{
     base::{
         boxed::boxed,
@@ -44,6 +44,8 @@ pub(super) struct Probes<'a> {
     pub homes: Vec<TabletId>,
     /// The ranges are expected to have more entries than the limit.
     pub is_page: bool,
+    /// The earlier pages of these ranges.
+    pub pages: Option<&'a Pages>,
 }
 
 /// The memory of the entries that were found.
@@ -70,7 +72,7 @@ impl<'a> Probes<'a> {
         call.wants_rows = source.covered.is_none()
             && index != IndexId::PRIMARY
             && (!table.is_placed_by_own_columns(index) || run.shard.router().is_enabled(Feature::RangeProbes));
-        Ok(Probes { source, layout, call, homes: Vec::new(), is_page: false })
+        Ok(Probes { source, layout, call, homes: Vec::new(), is_page: false, pages: None })
     }
 
     /// Tells the tablets which columns of their rows are decoded, once it is settled whether they send rows.
@@ -114,7 +116,7 @@ impl<'a> Probes<'a> {
             return boxed(self.merged(run, replies)).await;
         }
         let (parts, ranges) = (std::mem::take(&mut self.call.parts), std::mem::take(&mut self.call.ranges));
-        replies.ordered = ask(run, self.layout, self.call.of(parts, ranges)).await?;
+        replies.ordered = ask(run, self.layout, self.pages, self.call.of(parts, ranges)).await?;
         Ok(listed(&replies.ordered))
     }
 
@@ -139,7 +141,7 @@ impl<'a> Probes<'a> {
         }
         let ask_core = |core: &[Placed], ranges: Vec<u8>, limit: usize| {
             let parts = core.iter().map(|(.., number)| self.call.parts[*number].clone()).collect();
-            Box::pin(ask(run, self.layout, Probe { limit: limit as u32, ..self.call.of(parts, ranges) }))
+            Box::pin(ask(run, self.layout, self.pages, Probe { limit: limit as u32, ..self.call.of(parts, ranges) }))
         };
         let mut calls = Vec::with_capacity(count);
         calls.extend(cores().map(|core| ask_core(core, self.ranges_of(core), limit)));
@@ -195,7 +197,10 @@ impl<'a> Probes<'a> {
 }
 
 /// The reply of the core that leads the tablets of a call. It does not count as a read.
-pub(super) async fn ask(run: &Run<'_>, layout: Layout<'_>, mut call: Probe) -> Flow<Vec<u8>> {
+pub(super) async fn ask(run: &Run<'_>, layout: Layout<'_>, pages: Option<&Pages>, mut call: Probe) -> Flow<Vec<u8>> {
+    if let Some(pages) = pages {
+        return boxed(pages.ask(run, layout, call)).await;
+    }
     let (router, must_be_latest) = (run.shard.router(), call.must_be_latest);
     let tablet = call.parts.first().ok_or(Stop::Declined)?.0;
     let core = router.local_core(tablet);
@@ -234,7 +239,7 @@ fn share_max(rows: usize, cores: usize) -> usize {
 }
 
 #[inline]
-fn columns(key: &[u8]) -> &[u8] {
+pub(super) fn columns(key: &[u8]) -> &[u8] {
     key.get(PREFIX_BYTES..).unwrap_or_default()
 }
 
@@ -265,7 +270,7 @@ fn merge<'r>(first: &'r [Vec<u8>], second: &'r [Vec<u8>], reverse: bool, wanted:
 }
 
 /// What is left of ranges after the entry with these columns.
-fn behind(packed: &[u8], last: &[u8], reverse: bool) -> Vec<u8> {
+pub(super) fn behind(packed: &[u8], last: &[u8], reverse: bool) -> Vec<u8> {
     let (next, mut rest) = (successor(last), Vec::new());
     for (start, end) in ranges(packed) {
         match reverse {

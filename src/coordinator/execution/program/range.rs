@@ -25,7 +25,7 @@ use crate::{
 use std::ops::Range;
 
 /// The most entries of a range without a limit.
-pub(super) const SHORT_ENTRIES_MAX: usize = BATCH_KEYS_MAX;
+pub(crate) const SHORT_ENTRIES_MAX: usize = BATCH_KEYS_MAX;
 /// The most calls for one range of a range keyspace, which follow each other, and the most partitions in each.
 const CALLS_MAX: usize = 4;
 const PARTITIONS_MAX: usize = 32;
@@ -41,7 +41,7 @@ pub(super) async fn read<'a>(
     let page = page.filter(|page| page.end <= entries_max).map(|page| range.entries_for(page.end).min(entries_max));
     let wanted = page.or(range.is_closed.then_some(SHORT_ENTRIES_MAX)).ok_or(Stop::Declined)?;
     let (mut probes, mut replies) = (Probes::new(run, source, wanted)?, Replies::default());
-    (probes.is_page, probes.call.reverse) = (page.is_some(), range.reverse);
+    (probes.is_page, probes.pages, probes.call.reverse) = (page.is_some(), run.pages, range.reverse);
     if range.has_list() && page.is_none() && !range.has_lookups {
         // One common value among several would pause the program.
         probes.double_limit();
@@ -146,7 +146,7 @@ async fn ask_in_turn<'a>(run: &mut Run<'a>, probes: &mut Probes<'a>, mut left: R
             _ => (tablet, Intervals::between(&partitions[first].start, keyspace.end_of(first + count - 1))),
         };
         run.reads.0.push((probes.source, tablet, Read::Scan));
-        let reply = ask(run, probes.layout, call.of(vec![part], call.ranges.clone())).await?;
+        let reply = ask(run, probes.layout, probes.pages, call.of(vec![part], call.ranges.clone())).await?;
         call.limit = if left.is_empty() { 0 } else { call.limit.saturating_sub(entries(&reply).count() as u32) };
         found = if found.is_empty() { reply } else { [found, reply].concat() };
         if call.limit == 0 {

@@ -1,10 +1,11 @@
 //! Reads a short scan of a plan with operators as a row program would: by keys, without a fragment on each core.
 //!
-//! In a cluster a short fragment takes one call to each core too (`../query/short.rs`), so only a page of many tablets is read this way.
+//! In a cluster a short fragment takes one call to each core too (`../query/short.rs`), so only the pages of `../query/rounds.rs` are read
+//! this way there.
 //! Nothing here has an effect, so after `None` the caller starts the fragments, which also report any error.
 
 use super::{
-    Flow, Mode, Reads, Run, Stop,
+    Flow, Mode, Pages, Reads, Run, Stop,
     keys::{get, get_many},
     probes::{Probes, Replies},
     range::{SHORT_ENTRIES_MAX, row_keys, rows_of},
@@ -36,19 +37,19 @@ use crate::{
 use std::ops::Bound;
 
 /// Which rows of a scan are read.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Extent {
+#[derive(Clone, Copy)]
+pub(crate) enum Extent<'a> {
     /// Those of a list of whole primary keys.
     Keys,
     /// All of one range, unless it proves long.
     Range,
-    /// So many at the start of one range, and no more of any tablet.
-    First(usize),
+    /// So many at the start of one range, and no more of any tablet. It goes on from the earlier pages.
+    First(usize, &'a Pages),
 }
 
-impl Extent {
+impl<'a> Extent<'a> {
     /// That of a gather whose rows are all needed, if they are few.
-    pub fn of_all(gather: &Gather, context: &Context) -> Option<Extent> {
+    pub fn of_all(gather: &Gather, context: &Context) -> Option<Self> {
         let scan = readable_scan(gather).filter(|_| !matches!(gather.targets, Targets::InOrder { .. }))?;
         if has_whole_keys(scan).ok()? {
             return are_few(&scan.bounds, KEYS_MAX, context).then_some(Extent::Keys);
@@ -57,13 +58,13 @@ impl Extent {
     }
 
     /// That of a gather of which so many rows are expected to be needed.
-    pub fn of_first(gather: &Gather, rows: usize, context: &Context) -> Option<Extent> {
+    pub fn of_first(gather: &Gather, (rows, pages): (usize, &'a Pages), context: &Context) -> Option<Self> {
         let scan = readable_scan(gather).filter(|_| rows <= SHORT_ENTRIES_MAX)?;
         if matches!(gather.targets, Targets::InOrder { .. }) {
             // Fragments would ask further tablets only if the first has too few rows.
             context.session.catalog.keyspace(scan.keyspace())?.only_tablet()?;
         }
-        (!has_whole_keys(scan).ok()? && are_few(&scan.bounds, 1, context)).then_some(Extent::First(rows))
+        (!has_whole_keys(scan).ok()? && are_few(&scan.bounds, 1, context)).then_some(Extent::First(rows, pages))
     }
 }
 
@@ -95,13 +96,14 @@ pub(crate) struct Found {
 pub(crate) async fn read(
     shard: &Shard,
     (fragment, targets): (&Node, &[Target]),
-    extent: Extent,
+    extent: Extent<'_>,
     (context, view): (&Context, ReadView),
 ) -> Option<Found> {
     let scan = repeatable_scan(fragment)?;
     let source = Source::of_several(scan)?;
     let (catalog, parameters, reads) = (&*context.session.catalog, &context.parameters[..], Reads::default());
-    let mut run = Run { shard, catalog, parameters, context: Some(context), view, mode: Mode::Leaders, reads };
+    let mut run =
+        Run { shard, catalog, parameters, context: Some(context), view, mode: Mode::Leaders, reads, pages: None };
     let (keyspace, columns) = (run.keyspace(&source).ok()?, key_columns(&scan.table, scan.index).ok()?);
     let spans = run.evaluate(|context| spans(&scan.bounds, &columns, context)).await.ok()?.unwrap_or_default();
     let reading = Reading { scan, source: &source, keyspace, targets };
@@ -109,7 +111,7 @@ pub(crate) async fn read(
         (_, []) => Ok(Found { batch: Batch::default(), is_partial: false }),
         (Extent::Keys, _) => reading.keys(&mut run, &spans).await,
         (Extent::Range, [span]) => reading.range(&mut run, span, None).await,
-        (Extent::First(rows), [span]) => reading.range(&mut run, span, Some(rows)).await,
+        (Extent::First(rows, pages), [span]) => reading.range(&mut run, span, Some((rows, pages))).await,
         _ => Err(Stop::Declined),
     };
     let Found { batch, is_partial } = found.ok()?;
@@ -190,7 +192,7 @@ impl<'a> Reading<'a> {
     }
 
     /// The rows of a span, or so many of its first.
-    async fn range(&self, run: &mut Run<'a>, span: &Span, first: Option<usize>) -> Flow<Found> {
+    async fn range(&self, run: &mut Run<'a>, span: &Span, first: Option<(usize, &'a Pages)>) -> Flow<Found> {
         let (table, index) = (&*self.scan.table, self.scan.index);
         // A fragment seeks only in the bucket of a partition key, and counts its first rows bucket by bucket.
         if self.keyspace.partitioner().buckets() > 1 || self.scan.with_key && self.scan.covered {
@@ -201,9 +203,10 @@ impl<'a> Reading<'a> {
             (Bound::Included(start), Bound::Unbounded) => (start, None),
             _ => return Err(Stop::Declined),
         };
+        let (first, pages) = first.unzip();
         let limit = first.unwrap_or(SHORT_ENTRIES_MAX);
         let (mut probes, mut replies) = (Probes::new(run, self.source, limit)?, Replies::default());
-        (probes.is_page, probes.call.reverse) = (first.is_some(), self.scan.reverse);
+        (probes.is_page, probes.pages, probes.call.reverse) = (first.is_some(), pages, self.scan.reverse);
         // The reply would have the row in place of the entry's value, which in a unique index is the row's key.
         probes.call.wants_rows &= !(self.scan.with_key && table.is_placed_by_own_columns(index));
         probes.name_columns();

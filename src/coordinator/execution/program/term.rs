@@ -100,6 +100,7 @@ pub async fn iterate(
         view: parent.view,
         mode: Mode::Leaders,
         reads: Reads::default(),
+        pages: None,
     };
     let (given, rows_max) = (rows.rows, rows_max(term, shard));
     let mut walk = Walk { run, term, neighbours, rows, expanded: 0, bytes: 0, row: Vec::new(), partner: Vec::new() };

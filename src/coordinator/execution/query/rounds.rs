@@ -3,8 +3,8 @@
 //! Streams would run far ahead of their reader, and the transaction would depend on the whole range. So the scan runs with a limit,
 //! which in a cluster also takes only one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit,
 //! and at last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
-//! earlier round has given are recognized by their values, and not by their number. On a single node or many tablets, a round without
-//! fragments comes first (`program/scan.rs`).
+//! earlier round has given are recognized by their values, and not by their number. Rounds without fragments come first
+//! (`program/scan.rs`), except for a scan in a cluster that filters or computes. Each of those goes on where the last has ended.
 
 use super::{
     gather::{Query, targets_of},
@@ -21,7 +21,10 @@ use crate::{
         value::Value,
     },
     coordinator::{
-        execution::program::scan::{self, Extent, Found},
+        execution::program::{
+            Pages, SHORT_ENTRIES_MAX,
+            scan::{self, Extent, Found},
+        },
         state::shared::Core,
     },
     error::Result,
@@ -38,8 +41,6 @@ use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
 
 /// Each round has so many times the limit of the one before.
 const GROWTH: usize = 8;
-/// A fragment reads a whole page of each tablet, which is too much for more than these.
-const FEW_TABLETS: usize = 8;
 
 /// Such a scan with its current round.
 pub(crate) struct Rounds {
@@ -48,6 +49,8 @@ pub(crate) struct Rounds {
     limit: usize,
     running: Option<Query>,
     direct: Direct,
+    /// The replies to the rounds without fragments, and their memory.
+    pages: Option<(Pages, Held)>,
     /// Rows that the current round has read.
     read: usize,
     given: Given,
@@ -57,12 +60,13 @@ pub(crate) struct Rounds {
     measured: Measurements,
 }
 
-/// The state of the round without fragments.
+/// The state of the rounds without fragments.
 #[derive(Clone, Copy)]
 enum Direct {
-    Untried,
-    /// It has given so many rows, and there may be more.
-    Partial(usize),
+    /// The next one reads so many first entries.
+    Due {
+        entries: usize,
+    },
     Complete,
     Over,
 }
@@ -83,7 +87,8 @@ impl Rounds {
             gather: gather.clone(),
             limit: scan.first_rows.max(1),
             running: None,
-            direct: Direct::Untried,
+            direct: Direct::Due { entries: scan.first_rows.max(1) },
+            pages: Some((Pages::default(), budget.hold(0))),
             read: 0,
             given: Given::default(),
             held: budget.hold(0),
@@ -100,20 +105,17 @@ impl Rounds {
         Box::pin(async move {
             // A follower may have moved on between two rounds.
             if parent.followers.is_some() {
-                self.limit = BATCH_ROWS;
+                (self.limit, self.direct) = (BATCH_ROWS, Direct::Over);
             }
-            if matches!(self.direct, Direct::Untried)
-                && let Some(batch) = self.read_directly(parent, core).await
-            {
-                return Ok(Some(batch));
-            }
-            match self.direct {
-                Direct::Complete => return Ok(None),
-                Direct::Partial(rows) => {
-                    self.direct = Direct::Over;
-                    self.begin_round(if rows < self.limit { self.limit } else { self.limit * GROWTH }).await;
+            while let Direct::Due { entries } = self.direct {
+                if let Some(batch) = self.read_directly(entries, parent, core).await.filter(|batch| batch.rows > 0) {
+                    return Ok(Some(batch));
                 }
-                Direct::Untried | Direct::Over => {}
+            }
+            if matches!(self.direct, Direct::Complete) {
+                return Ok(None);
+            } else if self.pages.take().is_some() {
+                self.begin_round(if self.read < self.limit { self.limit } else { self.limit * GROWTH }).await;
             }
             loop {
                 let running = match self.running.take() {
@@ -131,8 +133,7 @@ impl Rounds {
                 self.read += batch.rows;
                 let batch = self.given.without_repeated(batch);
                 if !is_last {
-                    self.held.change(self.held.bytes() + 2 * batch.bytes());
-                    self.given.batches.push(batch.clone());
+                    self.remember(&batch);
                     if self.held.bytes() > BATCH_BYTES {
                         self.begin_round(BATCH_ROWS).await;
                     }
@@ -144,30 +145,46 @@ impl Rounds {
         })
     }
 
-    /// The rows of the round without fragments, if it is possible and has any.
-    async fn read_directly(&mut self, parent: &Parent, core: &Core) -> Option<Batch> {
+    /// The new rows among so many first entries, if they can be read without fragments.
+    async fn read_directly(&mut self, entries: usize, parent: &Parent, core: &Core) -> Option<Batch> {
         let context = &parent.fragment_context;
         self.direct = Direct::Over;
-        let extent = parent.reads_directly.then(|| Extent::of_first(&self.gather, self.limit, context)).flatten()?;
         let is_remote = !scan::is_single_node(&core.shard);
-        if is_remote && !scan::only_picks_columns(&self.gather.input) {
+        if !parent.reads_directly || is_remote && !scan::only_picks_columns(&self.gather.input) {
             return None;
         }
+        let (pages, held) = self.pages.as_mut()?;
+        let extent = Extent::of_first(&self.gather, (entries, pages), context)?;
         let targets = targets_of(&self.gather, &context.session.catalog, context).ok()?;
-        if is_remote && targets.len() <= FEW_TABLETS {
-            return None;
-        }
         let reading = scan::read(&core.shard, (&self.gather.input, &targets), extent, (context, parent.view));
         let Found { batch, is_partial } = boxed(reading).await?;
+        held.change(pages.bytes());
+        self.read = batch.rows;
+        // The limit that is recorded must cover these rows, and the end of the range if the read has reached it.
+        while self.limit < batch.rows + usize::from(!is_partial) {
+            self.limit *= GROWTH;
+        }
         if let Some(recorder) = parent.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
             let read = reread(&self.fragment(), &parent.view, context);
             targets.iter().for_each(|target| recorder.add(target.tablet, read.clone()));
         }
-        self.direct = if is_partial { Direct::Partial(batch.rows) } else { Direct::Complete };
-        self.held.change(2 * batch.bytes());
-        let batch = Some(batch).filter(|batch| batch.rows > 0)?;
-        self.given.batches.extend(is_partial.then(|| batch.clone()));
+        self.direct = match is_partial {
+            false => Direct::Complete,
+            true if entries < SHORT_ENTRIES_MAX => Direct::Due { entries: SHORT_ENTRIES_MAX.min(entries * GROWTH) },
+            true => Direct::Over,
+        };
+        self.given.expect_all();
+        let batch = self.given.without_repeated(batch);
+        if is_partial && batch.rows > 0 {
+            self.remember(&batch);
+        }
         Some(batch)
+    }
+
+    /// Later rounds must not give these rows again.
+    fn remember(&mut self, batch: &Batch) {
+        self.held.change(self.held.bytes() + 2 * batch.bytes());
+        self.given.batches.push(batch.clone());
     }
 
     /// What the fragments of all rounds did.

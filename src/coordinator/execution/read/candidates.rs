@@ -5,35 +5,42 @@ use crate::{
     base::batch::Batch,
     coordinator::execution::{
         Execution,
-        program::{Mode, Reads, Run},
+        program::{Mode, Pages, Reads, Run},
     },
     sql::{expr::Context, program::ReadProgram},
-    txn::Snapshot,
+    txn::{ReadView, Snapshot},
 };
 use std::pin::pin;
 
-/// The first rows of a range.
+/// The pages of one range, all at one snapshot.
 pub struct Candidates {
-    /// Without rows it may have any columns.
-    pub rows: Batch,
-    /// The range may have more.
-    pub is_partial: bool,
+    view: ReadView,
     /// While it is open, the tablets keep all later changes of the rows.
     pub snapshot: Snapshot,
+    pages: Pages,
 }
 
-/// Reads a page at a new snapshot. After `None` the general plan must run, which also reports any error.
-pub async fn read_candidates(
-    execution: &mut Execution<'_>,
-    page: &ReadProgram,
-    context: &Context,
-) -> Option<Candidates> {
-    may_read_ranges(execution).then_some(())?;
-    let (view, snapshot) = view_of(execution, page, true);
-    let (shard, catalog) = (&execution.connection.core.shard, &*context.session.catalog);
-    let (parameters, reads) = (&context.parameters[..], Reads::default());
-    let mut run = Run { shard, catalog, parameters, context: Some(context), view, mode: Mode::Leaders, reads };
-    let reading = pin!(async { Ok(run.page(page).await) });
-    let (rows, is_partial) = execution.connection.cancel.race(reading).await.ok()?.ok()?;
-    Some(Candidates { rows, is_partial, snapshot: snapshot? })
+impl Candidates {
+    /// Takes a new snapshot. After `None` the general plan must run.
+    pub fn open(execution: &mut Execution<'_>, page: &ReadProgram) -> Option<Candidates> {
+        may_read_ranges(execution).then_some(())?;
+        let (view, snapshot) = view_of(execution, page, true);
+        Some(Candidates { view, snapshot: snapshot?, pages: Pages::default() })
+    }
+
+    /// The rows of a page, and whether the range may have more. Without rows the batch may have any columns. After `None` the general
+    /// plan must run, which also reports any error.
+    pub async fn read(
+        &self,
+        execution: &Execution<'_>,
+        page: &ReadProgram,
+        context: &Context,
+    ) -> Option<(Batch, bool)> {
+        let (shard, catalog, view) = (&execution.connection.core.shard, &*context.session.catalog, self.view);
+        let (parameters, reads, pages) = (&context.parameters[..], Reads::default(), Some(&self.pages));
+        let mut run =
+            Run { shard, catalog, parameters, context: Some(context), view, mode: Mode::Leaders, reads, pages };
+        let reading = pin!(async { Ok(run.page(page).await) });
+        execution.connection.cancel.race(reading).await.ok()?.ok()
+    }
 }

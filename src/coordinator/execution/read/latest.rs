@@ -58,7 +58,16 @@ pub async fn read_without_oracle(
     let (view, _snapshot) = view_of(execution, program, is_alone);
     let (mode, reads) = (Mode::Latest { has_read: false, has_newer: false }, Reads::default());
     let catalog = &context.session.catalog;
-    let mut run = Run { shard: &core.shard, catalog, parameters: values, context: Some(&context), view, mode, reads };
+    let mut run = Run {
+        shard: &core.shard,
+        catalog,
+        parameters: values,
+        context: Some(&context),
+        view,
+        mode,
+        reads,
+        pages: None,
+    };
     let rows = execution.connection.cancel.race(async { Ok(run.rows(program).await) }).await;
     // The snapshot is current only for these rows.
     if let Some(open) = &mut execution.connection.transaction {

@@ -67,7 +67,8 @@ pub fn try_read(execution: &mut Execution<'_>, statement: &Admitted, parameters:
     let mode = Mode::Cached;
     let (view, _snapshot) = view_of(execution, program, is_alone);
     let reads = Reads::default();
-    let mut run = Run { shard: &core.shard, catalog: &catalog, parameters, context: None, view, mode, reads };
+    let mut run =
+        Run { shard: &core.shard, catalog: &catalog, parameters, context: None, view, mode, reads, pages: None };
     let polled = pin!(run.rows(program)).poll(&mut task::Context::from_waker(Waker::noop()));
     let Poll::Ready(Ok(rows)) = polled else {
         return Poll::Pending;
@@ -96,7 +97,8 @@ pub async fn read_alone(
     execution.state.visibility.start(0);
     let (view, _snapshot) = view_of(execution, program, true);
     let (mode, reads) = (Mode::Leaders, Reads::default());
-    let mut run = Run { shard: &core.shard, catalog: &catalog, parameters, context: None, view, mode, reads };
+    let mut run =
+        Run { shard: &core.shard, catalog: &catalog, parameters, context: None, view, mode, reads, pages: None };
     let cancelled = async {
         *has_waited = true;
         Err(Stop::Failed(execution.connection.cancel.requested().await))
@@ -217,7 +219,16 @@ pub(super) async fn run_program(
         false => (ReadView { schema: execution.schema_version(), ..ReadView::at(Timestamp::MAX) }, None),
     };
     let reads = Reads::default();
-    let mut run = Run { shard: &core.shard, catalog: &catalog, parameters, context: Some(context), view, mode, reads };
+    let mut run = Run {
+        shard: &core.shard,
+        catalog: &catalog,
+        parameters,
+        context: Some(context),
+        view,
+        mode,
+        reads,
+        pages: None,
+    };
     let outcome = super::host::drive(execution, pin!(async { Ok(run.rows(program).await) })).await;
     let rows = match outcome {
         Ok(Ok(rows)) => Ok(Some(rows)),
@@ -306,7 +317,8 @@ pub async fn result_of_row(
     let context = program.evaluates.then(|| execution.context(parameters.to_vec()));
     let (shard, catalog) = (&execution.connection.core.shard, execution.connection.catalog());
     let (view, mode, reads) = (ReadView::at(Timestamp::MAX), Mode::Ahead(row), Reads::default());
-    let mut run = Run { shard, catalog: &catalog, parameters, context: context.as_deref(), view, mode, reads };
+    let mut run =
+        Run { shard, catalog: &catalog, parameters, context: context.as_deref(), view, mode, reads, pages: None };
     let rows = execution.connection.cancel.race(Box::pin(async { Ok(run.rows(program).await) })).await?;
     rows.map_err(|stop| if let Stop::Failed(error) = stop { error } else { not_plain() })
 }

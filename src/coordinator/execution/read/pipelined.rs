@@ -303,7 +303,8 @@ impl Job {
                 let (shard, context, mode) = (&core.shard, &*self.context, Mode::Batches(batches));
                 let (catalog, parameters, reads) =
                     (&*context.session.catalog, &context.parameters[..], Reads::default());
-                let mut run = Run { shard, catalog, parameters, context: Some(context), view, mode, reads };
+                let mut run =
+                    Run { shard, catalog, parameters, context: Some(context), view, mode, reads, pages: None };
                 let batch = run.rows(program).await.map_err(|_| Error::internal("a program has to run by itself"))?;
                 run.reads.rows().for_each(|(table, key)| shard.kv().ops().record(catalog, table, key));
                 run.reads.remember(Some(&self.context), |tablet, read| self.reads.push((tablet, read)));

@@ -260,7 +260,7 @@ impl<'a> VersionReader<'a> {
                 found.add(key);
             }
             if is_hot {
-                merge.skip_to(&key::successor(&last))?;
+                merge.skip_to(&key::successor(&last), Timestamp::MAX)?;
             }
             self.count_step().await;
         }

@@ -6,7 +6,7 @@
 //! Forward, the first version seen of a key decides. Backward, versions of a key come oldest first, so the last one
 //! seen decides, and the walk is one key ahead of what it shows.
 //!
-//! It jumps over the old versions in a memtable. In an SSTable, it seeks past the rest after a few. It also seeks past the
+//! It passes the old versions of a row in one step for each memtable or SSTable that has any. It also seeks past the
 //! dead keys that earlier cursors have found (`gaps`, `survey`), if it can without meeting any of them (`margin`), and past the versions
 //! that a transaction has piled on a row (`piles`). When it is dropped, it reports what it has met (`report`).
 //!
@@ -14,6 +14,7 @@
 
 mod gaps;
 mod index_gaps;
+mod layers;
 mod lookahead;
 mod margin;
 mod piles;
@@ -51,8 +52,8 @@ use std::rc::Rc;
 use survey::Survey;
 use watches::Scan;
 
-/// After this many old versions of a key a seek is cheaper than more steps. It also counts as this many skipped entries.
-const STEPS_PER_SEEK: u64 = 8;
+/// Backward: after so many versions of a key that its view sees, a cursor searches for the newest even below many that it does not see.
+const FAR_VERSIONS: u64 = 3;
 
 /// Which way a cursor walks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +111,7 @@ pub struct Cursor {
 }
 
 /// Backward: the newest version seen so far of the key in `last_key`.
+#[derive(Default)]
 struct Candidate {
     /// `None` for a tombstone, or if the view has seen no version yet.
     value: Option<ValueRef>,
@@ -117,6 +119,10 @@ struct Candidate {
     dead: Dead,
     /// The entries that were skipped before this key.
     skipped: u64,
+    /// The successive versions that the view has seen, up to the current one.
+    seen: u64,
+    /// The last version that is a row of the view or too new for it, unless a tombstone has followed. A pile may lie on it.
+    base: Option<Timestamp>,
 }
 
 impl Cursor {
@@ -209,17 +215,15 @@ impl Cursor {
         if (self.drained || self.survey.expects_gap()) && !self.leave_row()? {
             return Ok(Step::End);
         }
-        let mut old_versions = 0;
+        let mut is_old = false;
         loop {
-            let walk = if old_versions < STEPS_PER_SEEK {
-                if self.is_shared && self.decided && old_versions == 0 {
+            let walk = if is_old {
+                self.merge.skip_key()?
+            } else {
+                if self.is_shared && self.decided {
                     self.progress.skipped += u64::from(self.merge.pass_hidden(&self.last_key)?);
                 }
                 self.merge.step_forward(self.decided.then_some(&mut self.progress.skipped))?
-            } else {
-                old_versions = 0;
-                self.survey.pass_versions(self.merge.key(), self.timestamp, &mut self.progress);
-                self.merge.skip_key()?
             };
             match walk {
                 Walk::Entry => {}
@@ -236,11 +240,12 @@ impl Cursor {
                 true => self.is_shared && self.last_key == key,
             };
             self.is_shared = self.merge.is_shared();
-            if same && self.decided {
-                (old_versions, self.progress.skipped) = (old_versions + 1, self.progress.skipped + 1);
+            is_old = same && self.decided;
+            if is_old {
+                self.progress.skipped += 1;
                 continue;
             }
-            (old_versions, self.decided) = (0, false);
+            self.decided = false;
             if !source.is_surely_within() && is_beyond(&self.limit, key, true) {
                 self.ended = true;
                 return Ok(Step::End);
@@ -253,10 +258,7 @@ impl Cursor {
             let seen = self.view.sees(written_at, &self.retention.provisional.borrow());
             self.decided = seen.is_some();
             if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
-                match same && !self.is_changing {
-                    true => self.survey.record_pile(key, timestamp, &self.cleanup.gaps),
-                    false => self.survey.drop_pile(),
-                }
+                self.survey.end_pile(key, same.then_some(written_at), &self.cleanup.gaps);
                 self.survey.stop_at(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
                 (self.timestamp, self.progress.found) = (timestamp, self.progress.found + 1);
                 return Ok(Step::Entry);
@@ -275,24 +277,23 @@ impl Cursor {
         let (gaps, provisional) = (&self.cleanup.gaps, &*self.retention.provisional.borrow());
         let dead = self.progress.note_version((key, written_at), seen, provisional, &self.deleted);
         self.is_changing |= dead.is_none();
-        if !same || seen.is_some() {
-            self.survey.drop_pile();
+        if !same || seen.is_some() || dead.is_none() {
+            self.survey.end_pile(key, (same && dead.is_none()).then_some(written_at), gaps);
         }
         match dead.filter(|_| !self.is_changing) {
             None => self.survey.stop_at(key, self.progress, gaps, &self.snapshot.active),
             Some(_) if self.survey.enters_gap(gaps, key, &mut self.progress) => {
                 self.decided = false;
-                self.merge.skip_to(self.survey.target())?;
+                self.merge.skip_to(self.survey.target(), Timestamp::MAX)?;
             }
             Some(dead) if seen.is_some() => self.survey.pass(key, dead, self.progress),
             Some(mut dead) => {
-                let rest =
-                    self.survey.pass_unseen((gaps, provisional), (key, written_at), &mut dead, &mut self.progress);
+                let rest = self.survey.pass_unseen(gaps, (key, written_at), &mut dead, &mut self.progress);
                 self.survey.pass(key, dead, self.progress);
                 if let Some(rest) = rest {
                     key.clone_into(&mut self.last_key);
                     self.is_shared = true;
-                    self.merge.skip_versions(&self.last_key, rest)?;
+                    self.merge.skip_to(&self.last_key, rest)?;
                 }
             }
         }
@@ -327,7 +328,7 @@ impl Cursor {
         if self.survey.leaves_row(&self.cleanup.gaps, key, &self.limit, &mut self.progress) {
             (self.decided, self.ended) = (false, is_beyond(&self.limit, self.survey.target(), true));
             if !self.ended {
-                self.merge.skip_to(self.survey.target())?;
+                self.merge.skip_to(self.survey.target(), Timestamp::MAX)?;
             }
         }
         Ok(!self.ended)
@@ -345,14 +346,12 @@ impl Cursor {
     }
 
     fn try_backward(&mut self) -> Result<Step> {
-        let mut old_versions = 0;
         loop {
             if !self.fresh {
                 if self.must_pause() {
                     return Ok(Step::Load);
                 }
-                let is_far = old_versions >= STEPS_PER_SEEK;
-                old_versions %= STEPS_PER_SEEK;
+                let is_far = self.candidate.as_ref().is_some_and(|candidate| candidate.seen >= FAR_VERSIONS);
                 let walk = self.merge.step_back((&self.view, &self.retention.provisional.borrow()), is_far)?;
                 match walk {
                     Walk::Entry => self.fresh = true,
@@ -381,51 +380,50 @@ impl Cursor {
                         .skip_back_to(self.survey.target(), (&self.view, &self.retention.provisional.borrow()))?;
                     continue;
                 }
-                (old_versions, self.is_changing) = (0, false);
+                self.is_changing = false;
                 key.clone_into(&mut self.last_key);
             }
-            old_versions += u64::from(self.meet_backward()?);
+            self.meet_backward()?;
         }
     }
 
-    /// Lets the current version decide on the candidate, and tells whether the view sees it.
+    /// Lets the current version decide on the candidate.
     #[inline]
-    fn meet_backward(&mut self) -> Result<bool> {
-        let Some(source) = self.merge.current() else { return Ok(false) };
+    fn meet_backward(&mut self) -> Result<()> {
+        let Some(source) = self.merge.current() else { return Ok(()) };
         let ((key, written_at, is_live), gaps) = (source.version(), &self.cleanup.gaps);
-        let first = || Candidate { value: None, dead: Dead::default(), skipped: self.progress.skipped };
+        let first = || Candidate { skipped: self.progress.skipped, ..Candidate::default() };
         let (candidate, provisional) =
             (self.candidate.get_or_insert_with(first), &*self.retention.provisional.borrow());
         let seen = self.view.sees(written_at, provisional);
+        candidate.seen = if seen.is_some() { candidate.seen + 1 } else { 0 };
         if seen.is_some() {
             self.survey.drop_pile();
+            candidate.base = None;
             self.progress.skipped += u64::from(candidate.value.take().is_some());
         }
         if let Some(timestamp) = seen.filter(|at| is_live && !self.deleted.hides(key, *at)) {
-            candidate.value = source.hold(timestamp);
+            (candidate.value, candidate.base) = (source.hold(timestamp), Some(written_at));
         } else if let Some(mut dead) = self.progress.note_version((key, written_at), seen, provisional, &self.deleted) {
             if seen.is_none()
-                && let Some(rest) =
-                    self.survey.pass_unseen((gaps, provisional), (key, written_at), &mut dead, &mut self.progress)
+                && let Some(rest) = self.survey.pass_unseen(gaps, (key, written_at), &mut dead, &mut self.progress)
             {
-                self.merge.skip_versions(&self.last_key, rest)?;
+                self.merge.skip_to(&self.last_key, rest)?;
             }
             candidate.dead.add(dead);
             self.progress.skipped += 1;
         } else {
-            self.is_changing = true;
+            self.survey.drop_pile();
+            (self.is_changing, candidate.base) = (true, Some(written_at));
         }
-        Ok(seen.is_some())
+        Ok(())
     }
 
     /// Shows the candidate, if it is live; there is none afterwards.
     fn show(&mut self) -> bool {
-        let Some(Candidate { value, dead, skipped }) = self.candidate.take() else { return false };
+        let Some(Candidate { value, dead, skipped, base, .. }) = self.candidate.take() else { return false };
         let before = Progress { skipped, ..self.progress };
-        match value.as_ref().filter(|_| !self.is_changing) {
-            Some(row) => self.survey.record_pile(&self.last_key, row.timestamp(), &self.cleanup.gaps),
-            None => self.survey.drop_pile(),
-        }
+        self.survey.end_pile(&self.last_key, base, &self.cleanup.gaps);
         match value.is_some() || self.is_changing {
             true => self.survey.stop_at(&self.last_key, before, &self.cleanup.gaps, &self.snapshot.active),
             false => self.survey.pass(&self.last_key, dead, before),

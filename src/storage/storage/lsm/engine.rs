@@ -212,9 +212,9 @@ impl Engine {
             if provisional.get(at).is_some() {
                 active.note_provisional(at);
             }
-            self.cleanup.gaps.piles.note_versions(Some(at));
+            let undecided = self.cleanup.gaps.note_batch(at);
             let counted = writes.into_iter().inspect(|&(key, value)| {
-                self.cleanup.gaps.note_write(key, at);
+                self.cleanup.gaps.note_write(key, &undecided);
                 if value.is_none() {
                     self.cleanup.note_delete(key);
                 }

@@ -492,14 +492,15 @@ impl MemoryCursor {
         let newest = tree.newest_in_leaf(self.position);
         let Some(place) = self.place.filter(|_| is_far || newest.is_some()) else { return false };
         let here = self.memtable.entry(place);
-        let hides = |position: &Position| {
-            tree.place(*position).map(|place| self.memtable.entry(place)).is_some_and(|it| {
-                it.timestamp > here.timestamp && it.key == here.key && view.sees(it.timestamp, provisional).is_some()
-            })
+        let version_at = |position: Position| {
+            let entry = self.memtable.entry(tree.place(position)?);
+            (entry.key == here.key).then_some((entry.timestamp, position))
         };
-        let seek = || (here.timestamp < view.snapshot).then(|| tree.seek(&self.memtable, here.key, view.snapshot));
+        let seek = |at| version_at(tree.seek(&self.memtable, here.key, at));
         // From the first slot they may go on in other leaves.
-        let found = newest.filter(|it| !it.is_first_in_leaf() && hides(it)).or_else(|| seek().filter(hides));
+        let newest = newest.filter(|it| !it.is_first_in_leaf()).and_then(version_at);
+        let newest = newest.filter(|(at, _)| view.sees(*at, provisional).is_some()).map(|(_, position)| position);
+        let found = newest.or_else(|| view.newest_seen(here.timestamp, provisional, is_far, seek));
         let Some(position) = found else { return false };
         (self.position, self.place) = (position, tree.place(position));
         true

@@ -52,11 +52,11 @@ impl MemorySource {
         if self.cursor.place().is_some() { Walk::Entry } else { Walk::End }
     }
 
-    /// Goes to the first version of the current key at or before a time; if there is none, to the next key.
-    fn seek_version(&mut self, at: Timestamp) -> Walk {
+    /// See [`Merge::skip_key`].
+    fn skip_key(&mut self) -> Walk {
         let (memtable, Some(place)) = (self.cursor.memtable().clone(), self.cursor.place()) else { return Walk::End };
         let key = memtable.entry(place).key;
-        self.cursor.seek(key, at);
+        self.cursor.seek(key, Timestamp::MIN);
         self.same_key = self.cursor.entry().is_some_and(|entry| entry.key == key);
         if self.cursor.place().is_some() { Walk::Entry } else { Walk::End }
     }
@@ -86,23 +86,20 @@ impl Source {
     /// See [`Merge::skip_key`].
     fn skip_key(&mut self) -> Result<Walk> {
         match self {
-            Source::Memory(source) => Ok(source.seek_version(Timestamp::MIN)),
-            Source::Run(run) => run.skip_key(),
+            Source::Memory(source) => Ok(source.skip_key()),
+            Source::Run(run) => versions::skip_key(run),
         }
     }
 
     /// See [`Merge::step_back`].
     #[inline]
     fn step_back(&mut self, seen_by: (&View, &Provisional), is_far: bool) -> Result<Walk> {
-        if let Source::Memory(source) = self
-            && source.cursor.retreat_in_key(seen_by, is_far)
-        {
-            source.same_key = true;
-            return Ok(Walk::Entry);
-        }
         match self {
-            Source::Run(run) if is_far => versions::retreat_in_key(run, seen_by),
-            Source::Run(_) | Source::Memory(_) => self.step(),
+            Source::Memory(source) => {
+                source.same_key = source.cursor.retreat_in_key(seen_by, is_far);
+                Ok(if source.same_key { Walk::Entry } else { source.step() })
+            }
+            Source::Run(run) => versions::step_back(run, seen_by, is_far),
         }
     }
 
@@ -257,15 +254,15 @@ impl Merge {
         self.step_by(|source| source.step_forward(skipped))
     }
 
-    /// Forward, before a step: passes the version of the current key that the second source has, if that reads no block. A row that
-    /// was changed since its flush then takes one round of the merge instead of two. Tells whether it has passed one.
+    /// Forward, before a step: passes the versions of the current key that the second source has, if that reads no block. A row that
+    /// was changed since its flush then takes one round of the merge instead of two. Tells whether it has passed any.
     #[inline]
     pub fn pass_hidden(&mut self, key: &[u8]) -> Result<bool> {
         let Some(&second) = self.order.get(1).filter(|_| self.waiting.is_empty()) else { return Ok(false) };
-        match &mut self.sources[second as usize] {
-            Source::Run(run) if run.is_inside_block() && run.key() == key => run.step()?,
-            Source::Run(_) | Source::Memory(_) => return Ok(false),
-        };
+        let Source::Run(run) = &mut self.sources[second as usize] else { return Ok(false) };
+        if !versions::skip_key_in_block(run, key)? {
+            return Ok(false);
+        }
         let mut at = 1;
         while at + 1 < self.order.len() && self.compare(self.order[at], self.order[at + 1]).0.is_gt() {
             self.order.swap(at, at + 1);
@@ -286,30 +283,23 @@ impl Merge {
         self.step_by(|source| source.step_back(seen_by, is_far))
     }
 
-    /// Makes the next step go to the first key at or after `bound`, or, backward, to the last before it. The merge must stand on
-    /// a key that this passes.
-    pub fn skip_to(&mut self, bound: &[u8]) -> Result<()> {
-        self.skip_by(bound, |source| source.skip_to(bound, Timestamp::MAX))
+    /// Makes the next step go to the first version at or after (`bound`, `at`), or, backward, to the last before it. The merge must
+    /// stand on a version that this passes.
+    pub fn skip_to(&mut self, bound: &[u8], at: Timestamp) -> Result<()> {
+        self.skip_by((bound, at), |source| source.skip_to(bound, at))
     }
 
-    /// Backward: like `skip_to`, but may also pass versions of the key before `bound` that a newer one hides from the view.
+    /// Backward: like `skip_to` for all versions of `bound`, but may also pass those of the key before it that a newer one hides from the view.
     pub fn skip_back_to(&mut self, bound: &[u8], seen_by: (&View, &Provisional)) -> Result<()> {
-        self.skip_by(bound, |source| source.skip_back_to(bound, seen_by))
+        self.skip_by((bound, Timestamp::MAX), |source| source.skip_back_to(bound, seen_by))
     }
 
-    /// Makes the current source go on with the versions of its key from `at` down, or, backward, with the newer ones.
-    pub fn skip_versions(&mut self, key: &[u8], at: Timestamp) -> Result<()> {
-        let top = self.order.remove(0);
-        self.waiting.push(top);
-        self.last = None;
-        self.sources[top as usize].skip_to(key, at)
-    }
-
-    fn skip_by(&mut self, bound: &[u8], skip: impl Fn(&mut Source) -> Result<()>) -> Result<()> {
+    fn skip_by(&mut self, (bound, at): (&[u8], Timestamp), skip: impl Fn(&mut Source) -> Result<()>) -> Result<()> {
         while let Some(&top) = self.order.first()
-            && (self.sources[top as usize].key() < bound) == self.forward
+            && let source = &mut self.sources[top as usize]
+            && source.key().cmp(bound).then_with(|| at.cmp(&source.timestamp())).is_lt() == self.forward
         {
-            skip(&mut self.sources[top as usize])?;
+            skip(source)?;
             self.waiting.push(self.order.remove(0));
         }
         self.last = None;

@@ -173,6 +173,8 @@ impl Retention {
 
 /// The most provisional versions that [`View::sees_all`] looks at.
 const PROVISIONALS_LOOKED_AT: usize = 16;
+/// The most searches of [`View::newest_seen`].
+const SEARCHES_MAX: u32 = 64;
 
 /// What a reader sees.
 #[derive(Clone, Debug)]
@@ -201,6 +203,31 @@ impl View {
             }
             Some(Resolution::Aborted) => None,
         }
+    }
+
+    /// Searches one key for a version after `current` that it sees, and mostly finds the newest. `find` gives the key's first version at
+    /// or before a time, and its place. Only a search that `is_far` gets below several versions that it does not see, by bisection.
+    #[inline]
+    pub fn newest_seen<T>(
+        &self,
+        current: Timestamp,
+        provisional: &Provisional,
+        is_far: bool,
+        find: impl Fn(Timestamp) -> Option<(Timestamp, T)>,
+    ) -> Option<T> {
+        let newest = self.own.last().map_or(self.snapshot, |own| self.snapshot.max(*own));
+        let (mut low, mut high, mut best) = (current.0, newest.0, None);
+        for search in 0..if is_far { SEARCHES_MAX } else { 2 } {
+            if low >= high {
+                break;
+            }
+            let at = if search < 2 || search % 2 == 1 { high } else { high - (high - low) / 2 };
+            match find(Timestamp(at)).filter(|(found, _)| found.0 > low) {
+                Some((found, _)) if self.sees(found, provisional).is_none() => high = found.0 - 1,
+                found => (best, low) = (found.map(|(_, place)| place).or(best), at),
+            }
+        }
+        best
     }
 
     /// Whether surely every version from `oldest` to `newest` is seen. Says no rather than look at many.

@@ -178,25 +178,6 @@ impl RunCursor {
         }
     }
 
-    /// Whether a step forward stays in the current block.
-    #[inline]
-    pub fn is_inside_block(&self) -> bool {
-        self.stage == Stage::Entry && !self.data.is_at_end()
-    }
-
-    /// Forward: goes to the first entry of the next key, without reading the blocks between.
-    pub fn skip_key(&mut self) -> Result<Walk> {
-        let key = self.data.key().to_vec();
-        // An index key bears a time only if its versions go on in the next block.
-        if self.index.timestamp() == Timestamp::MIN || self.index.key() != key {
-            let found = self.data.seek(&key, Timestamp::MIN).map_err(self.data_damage())?;
-            return if found { Ok(Walk::Entry) } else { self.next_block() };
-        }
-        self.loaded_index = self.index.block().map(|index| (self.table, self.part, index.clone()));
-        self.seek(Some((&key, Timestamp::MIN)));
-        self.resume()
-    }
-
     /// Like [`RunCursor::seek`] for a bound that lies ahead, which is often in the current block.
     pub fn skip_to(&mut self, bound: &[u8], at: Timestamp) -> Result<()> {
         let target = Some((bound, at));

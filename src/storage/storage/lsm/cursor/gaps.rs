@@ -5,8 +5,10 @@
 //! An index is named by the first eight bytes of its keys.
 
 use super::index_gaps::{Chain, Gap, IndexGaps, Reader};
-use super::{piles::Piles, trace::Trace, undecided::Undecided};
-use crate::base::{hash::HashMap, time::Timestamp};
+use super::layers::{Layer, Layers};
+use super::undecided::{Undecided, holds};
+use super::{piles::Piles, trace::Trace};
+use crate::base::time::Timestamp;
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::manifest::edit::TableMeta;
 use crate::storage::lsm::memtable::{MemoryCursor, Memtable};
@@ -17,6 +19,8 @@ use std::rc::Rc;
 
 /// The memory of one tree's gaps.
 const BYTES_MAX: usize = 256 << 10;
+/// So many gaps stay beyond that, so that a short queue keeps its own however long its keys are.
+pub const KEPT_GAPS: usize = 128;
 /// An index is crowded with so many gaps, or with so many bytes while half of the tree's memory is in use.
 const CROWDED_GAPS: usize = 768;
 const CROWDED_BYTES: usize = BYTES_MAX / 16;
@@ -46,7 +50,7 @@ pub fn without_partition(index: u64) -> u64 {
 /// The known dead key ranges of one tree, by index.
 #[derive(Default)]
 pub struct Gaps {
-    indexes: RefCell<HashMap<u64, IndexGaps>>,
+    layers: RefCell<Layers>,
     /// Has the bit of each index with gaps, so that most others need no lookup.
     filter: Cell<u64>,
     /// At least their memory: it is only counted exactly when it passes the bound.
@@ -68,7 +72,7 @@ fn bit_of(index: u64) -> u64 {
 
 impl Gaps {
     pub fn new(retention: Rc<Retention>) -> Gaps {
-        Gaps { retention, ..Gaps::default() }
+        Gaps { piles: Piles::new(retention.clone()), retention, ..Gaps::default() }
     }
 
     /// Whether no index has gaps.
@@ -79,12 +83,13 @@ impl Gaps {
 
     /// The gaps of one index.
     pub fn count_in(&self, index: u64) -> usize {
-        self.indexes.borrow().get(&index).map_or(0, |index| index.gaps.len())
+        self.layers.borrow().shared.get(&index).map_or(0, |index| index.gaps.len())
     }
 
     /// Whether an index has its share of the memory, so that more gaps in it would soon evict others.
     pub fn is_crowded(&self, index: u64) -> bool {
-        let (indexes, bytes) = (self.indexes.borrow(), |it: &IndexGaps| it.gaps.iter().map(Gap::bytes).sum::<usize>());
+        let (indexes, bytes) =
+            (&self.layers.borrow().shared, |it: &IndexGaps| it.gaps.iter().map(Gap::bytes).sum::<usize>());
         indexes.get(&index).is_some_and(|own| {
             own.gaps.len() >= CROWDED_GAPS
                 || self.bytes.get() > BYTES_MAX / 2
@@ -125,7 +130,7 @@ impl Gaps {
             }
             true
         });
-        self.piles.note_versions(version);
+        self.piles.note_versions(version.unwrap_or(Timestamp::MIN));
         self.grow(0);
     }
 
@@ -134,11 +139,13 @@ impl Gaps {
         (provisional.get(version) == Some(Resolution::Open)).then(|| Undecided::of(version, false, &provisional))
     }
 
-    /// Forgets the gaps that a decision may have given rows, and shows each to `lost`.
+    /// Forgets the gaps that a decision may have given rows, and shows each to `lost`. The piles and layers that it has ended go too.
     pub fn forget_decided(&self, lost: impl Fn(&Gap)) {
         let provisional = self.retention.provisional.borrow();
+        self.piles.forget_decided();
+        self.layers.borrow_mut().forget_decided(&provisional);
         self.retain(|gap| {
-            let holds = gap.holds(&provisional);
+            let holds = holds(&mut gap.condition, &provisional);
             if !holds {
                 lost(gap);
             }
@@ -163,7 +170,7 @@ impl Gaps {
 
     /// Extends a range over the adjacent gaps in which its ends lie.
     pub fn extend_range(&self, first: &mut Vec<u8>, last: &mut Vec<u8>) {
-        let indexes = self.indexes.borrow();
+        let indexes = &self.layers.borrow().shared;
         for (bound, forward) in [(first, false), (last, true)] {
             if let Some(index) = indexes.get(&head_of(bound, 0))
                 && let Some(at) = index.find(bound).or_else(|| index.find_from(bound, false))
@@ -186,42 +193,53 @@ impl Gaps {
         });
     }
 
-    /// A version of a key is written.
+    /// A batch with this timestamp is written. Returns what [`Gaps::note_write`] needs to know of it.
     #[inline]
-    pub fn note_write(&self, key: &[u8], version: Timestamp) {
+    pub fn note_batch(&self, version: Timestamp) -> Option<Undecided> {
+        self.piles.note_versions(version);
+        if self.is_empty() { None } else { self.undecided(version) }
+    }
+
+    /// A key of that batch is written.
+    #[inline]
+    pub fn note_write(&self, key: &[u8], undecided: &Option<Undecided>) {
         self.trace.note_write(key);
         if self.may_have(key) {
-            self.cut(key, version);
+            self.cut(key, undecided);
         }
     }
 
     #[inline(never)]
-    fn cut(&self, key: &[u8], version: Timestamp) {
+    fn cut(&self, key: &[u8], undecided: &Option<Undecided>) {
         self.writes.update(|writes| writes + 1);
-        if self.writes.get().is_multiple_of(WRITES_MIN / 2) {
-            self.forget_unscanned();
+        if self.writes.get().is_multiple_of(WRITES_MIN / 2)
+            && self.layers.borrow_mut().all().map(forget_unscanned).filter(|has_forgotten| *has_forgotten).count() > 0
+        {
+            self.retain(|_| true);
         }
-        let mut indexes = self.indexes.borrow_mut();
-        let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return };
-        self.idle_scans.set(0);
-        // The queue is as short as before, and the next poll may come only when the transaction has written all.
-        let undecided = self.undecided(version);
-        index.writes += u64::from(undecided.is_none());
-        if let Some(at) = index.find(key) {
-            let most = index.gaps[at].bytes() + 2 * key.len();
-            let Some(version) = undecided else {
-                index.cut(at, key);
-                drop(indexes);
-                return self.grow(most);
-            };
-            // The last write before a join extends its gap, so that the later ones of a large statement find their version there.
-            let may_split = self.conditions.get() + 1 < CONDITIONS_MAX;
-            let has_split = index.note_undecided(at, key, version, may_split);
-            drop(indexes);
-            if has_split || !may_split {
-                self.count_condition();
+        // The last write before a join extends its gap, so that the later ones of a large statement find their version there.
+        let may_split = self.conditions.get() + 1 < CONDITIONS_MAX;
+        let (mut bytes, mut has_condition) = (0, false);
+        self.layers.borrow_mut().visit(head_of(key, 0), |index| {
+            self.idle_scans.set(0);
+            // The queue is as short as before, and the next poll may come only when the transaction has written all.
+            index.writes += u64::from(undecided.is_none());
+            let Some(at) = index.find(key) else { return };
+            let part = index.gaps[at].bytes() + 2 * key.len();
+            bytes += part;
+            match undecided {
+                None => index.cut(at, key),
+                Some(version) if index.note_undecided(at, key, *version, may_split) => {
+                    (bytes, has_condition) = (bytes + 2 * part, true);
+                }
+                Some(_) => has_condition |= !may_split,
             }
-            self.grow(3 * most);
+        });
+        if has_condition {
+            self.count_condition();
+        }
+        if bytes > 0 {
+            self.grow(bytes);
         }
     }
 
@@ -229,34 +247,14 @@ impl Gaps {
         self.conditions.update(|conditions| conditions + 1);
         if self.conditions.get() >= CONDITIONS_MAX {
             self.conditions.set(0);
-            self.indexes.borrow_mut().values_mut().for_each(IndexGaps::join_undecided);
+            self.layers.borrow_mut().all().flat_map(Layer::values_mut).for_each(IndexGaps::join_undecided);
         }
     }
 
-    /// Forgets the gaps that cost the writes more than they would save the next scan.
-    fn forget_unscanned(&self) {
-        let mut sums = BTreeMap::<u64, (u64, u64)>::new();
-        for (name, index) in self.indexes.borrow().iter().filter(|(_, index)| index.writes > 0) {
-            let (writes, entries) = sums.entry(without_partition(*name)).or_default();
-            *writes += index.writes;
-            *entries = index.gaps.iter().map(|gap| gap.entries).fold(*entries, u64::saturating_add);
-        }
-        sums.retain(|_, &mut (writes, entries)| {
-            writes >= WRITES_MAX || writes >= WRITES_MIN && entries <= FORGOTTEN_ENTRIES
-        });
-        if !sums.is_empty() {
-            self.indexes
-                .borrow_mut()
-                .retain(|name, index| index.writes == 0 || !sums.contains_key(&without_partition(*name)));
-            self.retain(|_| true);
-        }
-    }
-
-    pub fn add(&self, gap: Gap) {
-        // It may also divide another in two.
-        let (index, most) = (head_of(&gap.start, 0), 2 * gap.bytes());
-        let has_condition = gap.condition.is_some();
-        self.indexes.borrow_mut().entry(index).or_default().add(gap);
+    /// Adds a gap that a reader with these provisional versions has found.
+    pub fn add(&self, gap: Gap, own: &[Timestamp]) {
+        let (index, has_condition) = (head_of(&gap.start, 0), gap.condition.is_some());
+        let most = self.layers.borrow_mut().add(gap, own, &self.retention.provisional.borrow());
         if has_condition {
             self.count_condition();
         }
@@ -267,11 +265,16 @@ impl Gaps {
     /// Adds the gaps that a scan has found, without the keys that were written while it was open. Some may no longer hold.
     ///
     /// The known gaps are not cut again. They have had those writes, or come from a later scan that found the keys dead.
-    pub fn add_found<'a>(&self, found: impl Iterator<Item = Gap>, missed: impl Iterator<Item = &'a [u8]>) {
+    pub fn add_found<'a>(
+        &self,
+        found: impl Iterator<Item = Gap>,
+        missed: impl Iterator<Item = &'a [u8]>,
+        reader: &Reader,
+    ) {
         let (mut missed, provisional) = (missed.peekable(), self.retention.provisional.borrow());
-        let found = found.filter_map(|mut gap| gap.holds(&provisional).then_some(gap));
+        let found = found.filter_map(|mut gap| holds(&mut gap.condition, &provisional).then_some(gap));
         if missed.peek().is_none() {
-            return found.for_each(|gap| self.add(gap));
+            return found.for_each(|gap| self.add(gap, &reader.own));
         }
         let mut own = IndexGaps::default();
         found.for_each(|gap| own.add(gap));
@@ -280,22 +283,25 @@ impl Gaps {
                 own.cut(at, key);
             }
         }
-        own.gaps.into_iter().for_each(|gap| self.add(gap));
+        own.gaps.into_iter().for_each(|gap| self.add(gap, &reader.own));
     }
 
     /// A short scan has met entries in the gap that has this key. Tells whether the gap begins there and lacks a margin.
     pub fn note_met(&self, key: &[u8]) -> bool {
-        let mut indexes = self.indexes.borrow_mut();
-        let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return false };
-        let Some(at) = index.find(key) else { return false };
-        index.gaps[at].is_met = true;
-        index.gaps[at].start == key && !index.is_adjacent(at)
+        let mut lacks_margin = false;
+        self.layers.borrow_mut().visit(head_of(key, 0), |index| {
+            if let Some(at) = index.find(key) {
+                index.gaps[at].is_met = true;
+                lacks_margin |= index.gaps[at].start == key && !index.is_adjacent(at);
+            }
+        });
+        lacks_margin
     }
 
     /// If the key lies in a gap for this reader, calls `pass` with the chain from that gap on.
     pub fn follow(&self, key: &[u8], reader: &Reader, forward: bool, pass: impl FnOnce(Chain<'_>)) -> bool {
-        let mut indexes = self.indexes.borrow_mut();
-        let Some(index) = indexes.get_mut(&head_of(key, 0)) else { return false };
+        let mut layers = self.layers.borrow_mut();
+        let Some(index) = layers.of_reader(head_of(key, 0), &reader.own) else { return false };
         let found = index
             .find(key)
             .and_then(|first| index.follow(first, reader, &self.retention.provisional.borrow(), forward));
@@ -313,8 +319,8 @@ impl Gaps {
         reader: &Reader,
         look: impl FnOnce(&[u8], Option<Chain<'_>>) -> T,
     ) -> Option<T> {
-        let mut indexes = self.indexes.borrow_mut();
-        let index = indexes.get_mut(&head_of(key, 0))?;
+        let mut layers = self.layers.borrow_mut();
+        let index = layers.of_reader(head_of(key, 0), &reader.own)?;
         let at = index.gaps.partition_point(|gap| gap.start.as_slice() <= key);
         if index.gaps.get(at)?.start.split_last() == Some((&0, key))
             && let Some(chain) = index.follow(at, reader, &self.retention.provisional.borrow(), true)
@@ -333,8 +339,8 @@ impl Gaps {
         pass: impl FnOnce(Chain<'_>) -> T,
     ) -> Option<T> {
         let name = Some(index_at(bound, forward)).filter(|name| self.filter.get() & bit_of(*name) != 0)?;
-        let mut indexes = self.indexes.borrow_mut();
-        let index = indexes.get_mut(&name)?;
+        let mut layers = self.layers.borrow_mut();
+        let index = layers.of_reader(name, &reader.own)?;
         index.follow(index.find_from(bound, forward)?, reader, &self.retention.provisional.borrow(), forward).map(pass)
     }
 
@@ -348,7 +354,7 @@ impl Gaps {
         self.bytes.update(|sum| sum + bytes);
         if self.bytes.get() > BYTES_MAX {
             self.retain(|_| true);
-            while self.bytes.get() > BYTES_MAX / 4 * 3 {
+            while self.bytes.get() > BYTES_MAX / 4 * 3 && self.layers.borrow().gaps().nth(KEPT_GAPS).is_some() {
                 self.evict();
             }
         }
@@ -357,8 +363,8 @@ impl Gaps {
     /// Forgets the quarter that is worth least.
     fn evict(&self) {
         let least = {
-            let indexes = self.indexes.borrow();
-            let mut all = Vec::from_iter(indexes.values().flat_map(|it| &it.gaps));
+            let layers = self.layers.borrow();
+            let mut all = Vec::from_iter(layers.gaps());
             let quarter = all.len() / 4;
             all.select_nth_unstable_by(quarter, |left, right| left.rank().cmp(&right.rank()));
             all[quarter].clone()
@@ -372,17 +378,34 @@ impl Gaps {
     }
 
     fn retain(&self, mut stays: impl FnMut(&mut Gap) -> bool) {
-        let mut indexes = self.indexes.borrow_mut();
-        indexes.retain(|_, index| {
-            index.gaps.retain_mut(&mut stays);
-            index.gaps.shrink_to(2 * index.gaps.len());
-            !index.gaps.is_empty()
-        });
-        self.filter.set(indexes.keys().fold(0, |filter, index| filter | bit_of(*index)));
-        let all = || indexes.values().flat_map(|index| &index.gaps);
-        self.bytes.set(all().map(Gap::bytes).sum());
-        self.conditions.update(|most| all().filter(|gap| gap.condition.is_some()).take(most).count());
+        let (mut layers, mut filter) = (self.layers.borrow_mut(), 0);
+        for layer in layers.all() {
+            layer.retain(|_, index| {
+                index.gaps.retain_mut(&mut stays);
+                index.gaps.shrink_to(2 * index.gaps.len());
+                !index.gaps.is_empty()
+            });
+            filter = layer.keys().fold(filter, |filter, index| filter | bit_of(*index));
+        }
+        self.filter.set(filter);
+        self.bytes.set(layers.gaps().map(Gap::bytes).sum());
+        self.conditions.update(|most| layers.gaps().filter(|gap| gap.condition.is_some()).take(most).count());
     }
+}
+
+/// Forgets the gaps that cost the writes more than they would save the next scan. Tells whether there were any.
+fn forget_unscanned(layer: &mut Layer) -> bool {
+    let mut sums = BTreeMap::<u64, (u64, u64)>::new();
+    for (name, index) in layer.iter().filter(|(_, index)| index.writes > 0) {
+        let (writes, entries) = sums.entry(without_partition(*name)).or_default();
+        *writes += index.writes;
+        *entries = index.gaps.iter().map(|gap| gap.entries).fold(*entries, u64::saturating_add);
+    }
+    sums.retain(|_, &mut (writes, entries)| {
+        writes >= WRITES_MAX || writes >= WRITES_MIN && entries <= FORGOTTEN_ENTRIES
+    });
+    layer.retain(|name, index| index.writes == 0 || !sums.contains_key(&without_partition(*name)));
+    !sums.is_empty()
 }
 
 #[cfg(test)]
@@ -398,15 +421,15 @@ mod tests {
     fn memory_is_bounded_and_a_gap_in_use_stays() {
         let (gaps, now) = (Gaps::default(), Moment { snapshot: Timestamp(1), state: 0 });
         let key = |number: u64| [[1; 8], number.to_be_bytes()].concat();
-        gaps.add(Gap::new(&key(0), &key(5), now, 1000));
+        gaps.add(Gap::new(&key(0), &key(5), now, 1000), &[]);
         for number in 1..10_000 {
-            gaps.add(Gap::new(&key(10 * number), &key(10 * number + 5), now, 10));
-            gaps.note_write(&key(10 * number + 2), Timestamp(2));
+            gaps.add(Gap::new(&key(10 * number), &key(10 * number + 5), now, 10), &[]);
+            gaps.note_write(&key(10 * number + 2), &None);
             assert!(has(&gaps, &key(1), now));
         }
         gaps.retain(|_| true);
         assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.bytes.get()));
-        (0..WRITES_MAX + WRITES_MIN).for_each(|_| gaps.note_write(&key(7), Timestamp(2)));
+        (0..WRITES_MAX + WRITES_MIN).for_each(|_| gaps.note_write(&key(7), &None));
         assert!(!gaps.may_have(&key(1)));
     }
 
@@ -418,9 +441,9 @@ mod tests {
         {
             let gaps = Gaps::default();
             let key = |index: u64, at: u64| [&index.to_be_bytes()[..], &at.to_be_bytes(), &vec![0; padding]].concat();
-            gaps.add(Gap::new(&key(9, 0), &key(9, 5), now, 1 << 60));
+            gaps.add(Gap::new(&key(9, 0), &key(9, 5), now, 1 << 60), &[]);
             for (at, index) in (0..each).flat_map(|at| (0..indexes).map(move |index| (at, index))) {
-                gaps.add(Gap::new(&key(index, 10 * at), &key(index, 10 * at + 5), now, 1000 + at));
+                gaps.add(Gap::new(&key(index, 10 * at), &key(index, 10 * at + 5), now, 1000 + at), &[]);
             }
             assert!((0..indexes).all(|index| gaps.is_crowded(index) == is_crowded), "{indexes} of {each} gaps");
             assert!(gaps.count_in(9) == 1 && !gaps.is_crowded(9));
@@ -430,7 +453,7 @@ mod tests {
     #[test]
     fn the_gaps_of_a_dropped_table_go_with_the_next_flush() {
         let (gaps, now) = (Gaps::default(), Moment { snapshot: Timestamp(1), state: 0 });
-        (1..3).for_each(|table| gaps.add(Gap::new(&row_key(table, 0), &row_key(table, 5), now, 10)));
+        (1..3).for_each(|table| gaps.add(Gap::new(&row_key(table, 0), &row_key(table, 5), now, 10), &[]));
         gaps.note_new_sstables(&Gone { storages: [StorageId(1)].into(), ..Gone::default() }, |_| Timestamp::MIN);
         assert_eq!([1, 2].map(|table| gaps.count_in(head_of(&row_key(table, 0), 0))), [0, 1]);
     }
@@ -441,9 +464,9 @@ mod tests {
         let key = |partition: u64, number: u64| [(partition % 16).to_be_bytes(), number.to_be_bytes()].concat();
         for (entries, is_polled, stay) in [(2, false, false), (2, true, true), (10, false, true)] {
             let gaps = Gaps::default();
-            (0..16).for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries)));
+            (0..16).for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries), &[]));
             for write in 0..2 * WRITES_MIN {
-                gaps.note_write(&key(write, 7), Timestamp(2));
+                gaps.note_write(&key(write, 7), &None);
                 assert!(!is_polled || has(&gaps, &key(write, 1), now));
             }
             assert_eq!(gaps.may_have(&key(0, 1)), stay, "{entries} entries");

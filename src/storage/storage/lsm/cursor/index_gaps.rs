@@ -3,7 +3,7 @@
 //! Invariant: in a gap, no key is live at `since` or has a later version, and its condition covers all undecided versions. So every write
 //! cuts its key out, or adds its version to the condition.
 
-use super::undecided::{Condition, Undecided, Verdict};
+use super::undecided::{Condition, Undecided, serves};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::{head::common_bytes, retention::Provisional};
 use std::{cmp::Ordering, ops::Range, rc::Rc};
@@ -75,20 +75,11 @@ impl Gap {
         size_of::<Gap>() + self.start.capacity() + self.end.capacity() + condition
     }
 
-    /// False once a decision may have given it rows.
     #[inline]
-    pub fn holds(&mut self, provisional: &Provisional) -> bool {
-        let Some(verdict) = self.condition.as_mut().map(|condition| condition.check(provisional)) else { return true };
-        self.condition.take_if(|_| verdict == Verdict::Needless);
-        verdict != Verdict::Broken
-    }
-
-    #[inline]
-    pub fn serves(&mut self, reader: &Reader, provisional: &Provisional) -> bool {
+    fn serves(&mut self, reader: &Reader, provisional: &Provisional) -> bool {
         self.since.snapshot <= reader.moment.snapshot
             && self.since.state <= reader.moment.state
-            && self.holds(provisional)
-            && self.condition.as_ref().is_none_or(|condition| condition.admits(&reader.own))
+            && serves(&mut self.condition, &reader.own, provisional)
     }
 
     /// Whether it serves only the transaction that has deleted its rows.
@@ -143,7 +134,7 @@ pub fn set_bound(bound: &mut Vec<u8>, key: &[u8], is_after: bool) {
 }
 
 /// The gaps of one index.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct IndexGaps {
     pub gaps: Vec<Gap>,
     /// Since the last scan that used a gap.
@@ -191,10 +182,9 @@ impl IndexGaps {
             gap.add_undecided(version);
             return false;
         }
-        let (mut own, splits) = (gap.part(key, &successor(key), 1), std::mem::take(&mut self.splits));
+        let mut own = gap.part(key, &successor(key), 1);
         own.add_undecided(version);
-        self.cut(at, key);
-        self.splits = splits;
+        self.take_out(at, key, true);
         self.gaps.insert(self.gaps.partition_point(|gap| gap.start < own.start), own);
         true
     }
@@ -216,6 +206,12 @@ impl IndexGaps {
 
     /// Takes a key out of the gap that has it.
     pub fn cut(&mut self, at: usize, key: &[u8]) {
+        self.splits += u32::from(self.take_out(at, key, self.splits < SPLITS_MAX));
+    }
+
+    /// Tells whether it has split the gap. Unless it `may_split`, it keeps the side with more entries.
+    #[inline]
+    fn take_out(&mut self, at: usize, key: &[u8], may_split: bool) -> bool {
         // A margin is useful only beside its gap. Otherwise serial inserts would leave a piece between any two keys.
         let [wants_before, wants_after] = [at, at + 1].map(|next| !self.gaps[at].is_margin() || self.is_adjacent(next));
         let gap = &mut self.gaps[at];
@@ -223,10 +219,11 @@ impl IndexGaps {
         gap.is_met = false;
         let has_before = wants_before && gap.start != key;
         let has_after = wants_after && gap.end.split_last() != Some((&0, key));
-        if has_before && has_after && self.splits < SPLITS_MAX {
+        let splits = has_before && has_after && may_split;
+        if splits {
             let first = gap.part(&gap.start, key, before);
             set_bound(&mut gap.start, key, true);
-            (gap.entries, self.splits) = (after, self.splits + 1);
+            gap.entries = after;
             self.gaps.insert(at, first);
         } else if has_after && (!has_before || after >= before) {
             set_bound(&mut gap.start, key, true);
@@ -235,6 +232,7 @@ impl IndexGaps {
         } else {
             self.gaps.remove(at);
         }
+        splits
     }
 
     /// The chain from `first` on.

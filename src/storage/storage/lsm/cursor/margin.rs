@@ -55,13 +55,6 @@ impl Margins<'_> {
         (outer.as_slice() < start).then(|| self.margin(&outer, start))
     }
 
-    /// A gap of just this key, if that has no entry. It stands for so many versions of the key before it, which are old from a time on.
-    pub fn of_versions(&self, key: &[u8], since: Timestamp, entries: u64) -> Option<Gap> {
-        let alone = (Bound::Included(key.to_vec()), Bound::Included(key.to_vec()));
-        let gap = || Gap::new(key, &successor(key), Moment { snapshot: since, state: self.state }, entries);
-        first_key(self.snapshot, &alone, true, self.spare)?.is_none().then(gap)
-    }
-
     fn margin(&self, start: &[u8], end: &[u8]) -> Gap {
         Gap::new(start, end, Moment { snapshot: Timestamp::MIN, state: self.state }, 0)
     }

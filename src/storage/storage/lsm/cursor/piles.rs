@@ -4,18 +4,18 @@
 //! Invariant: all versions of the key from `oldest` to `newest` are rolled back, or covered by the condition. A flush or a
 //! compaction gives a provisional version its commit time, so no version may have committed within that time either.
 
-use super::index_gaps::{Gap, Moment, Reader};
+use super::index_gaps::Reader;
 use super::progress::Dead;
-use super::undecided::Condition;
+use super::undecided::{Condition, Undecided, holds, serves};
 use crate::base::time::Timestamp;
-use crate::storage::lsm::retention::Provisional;
+use crate::storage::lsm::retention::{Resolution, Retention};
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
-/// The bounds of one tree's piles and of their keys.
+/// The piles of one tree.
 const PILES_MAX: usize = 128;
-const KEY_BYTES_MAX: usize = 32 << 10;
 /// A seek past fewer versions saves nothing.
-const VERSIONS_MIN: u64 = 4;
+const VERSIONS_MIN: u64 = 3;
 
 /// Successive versions of one key that a reader does not see.
 #[derive(Clone, Copy, Default)]
@@ -45,59 +45,91 @@ impl Pile {
 }
 
 struct Known {
-    /// Its start is the key. It tells which readers the pile serves.
-    gap: Gap,
+    key: Vec<u8>,
     oldest: Timestamp,
     newest: Timestamp,
+    /// See `Moment::state`.
+    state: u64,
+    condition: Option<Box<Condition>>,
+    /// The first version of the transaction that has found it, if the condition admits that one besides the readers without versions.
+    owner: Option<Timestamp>,
 }
 
 /// The known piles of one tree.
 #[derive(Default)]
 pub struct Piles {
     known: RefCell<Vec<Known>>,
+    /// No pile has a newer version.
+    newest: Cell<Timestamp>,
     evictions: Cell<u64>,
+    retention: Rc<Retention>,
 }
 
 impl Piles {
-    /// The tree gains versions with this timestamp, or with any. Nearly always they are newer than every pile.
+    pub fn new(retention: Rc<Retention>) -> Piles {
+        Piles { retention, ..Piles::default() }
+    }
+
+    /// The tree gains versions from this timestamp on. Nearly always they are newer than every pile.
     #[inline]
-    pub fn note_versions(&self, at: Option<Timestamp>) {
-        let mut piles = self.known.borrow_mut();
-        if !piles.is_empty() {
-            piles.retain(|pile| at.is_some_and(|at| pile.newest < at));
+    pub fn note_versions(&self, at: Timestamp) {
+        if at <= self.newest.get() {
+            self.known.borrow_mut().retain(|pile| pile.newest < at);
+            self.newest.set(at);
         }
     }
 
-    /// Records a pile in place of the key's last one. It must lie directly on a row that was committed at `row_time`.
+    /// Forgets the piles that a decision has ended.
+    pub fn forget_decided(&self) {
+        let provisional = self.retention.provisional.borrow();
+        self.known.borrow_mut().retain_mut(|pile| holds(&mut pile.condition, &provisional));
+    }
+
+    /// Records a pile that lies directly on the version `base`.
     #[inline(never)]
-    pub fn add(&self, key: &[u8], pile: &Pile, row_time: Timestamp, state: u64) {
-        // The row's transaction may have rolled back some of these versions before its commit.
-        let oldest = if row_time > pile.newest { pile.oldest } else { pile.oldest.max(Timestamp(row_time.0 + 1)) };
-        if pile.versions < VERSIONS_MIN || oldest > pile.newest {
+    pub fn add(&self, key: &[u8], mut pile: Pile, base: Timestamp, reader: &Reader) {
+        if pile.versions < VERSIONS_MIN {
             return;
         }
-        let mut gap = Gap::new(key, &[], Moment { snapshot: Timestamp::MIN, state }, pile.versions);
-        gap.condition = pile.dead.undecided.map(|versions| Condition::new(versions, &[]));
+        let provisional = self.retention.provisional.borrow();
+        let committed = match provisional.get(base) {
+            None => base,
+            Some(Resolution::Committed(at)) => at,
+            // The reader has written the row itself. The commit time is unknown, so the commit must end the pile.
+            Some(Resolution::Open) => {
+                pile.dead.undecided = Some(Undecided::of(base, true, &provisional).with(pile.dead.undecided));
+                base
+            }
+            Some(Resolution::Aborted) => return,
+        };
+        let condition = pile.dead.undecided.map(|versions| Condition::new(versions, &reader.own));
+        let owner = reader.own.first().copied().filter(|_| condition.as_ref().is_some_and(|it| it.has_own()));
         let mut piles = self.known.borrow_mut();
-        piles.retain(|known| known.gap.start != key);
-        let bytes = |piles: &[Known]| key.len() + piles.iter().map(|known| known.gap.start.len()).sum::<usize>();
-        while !piles.is_empty() && (piles.len() >= PILES_MAX || bytes(&piles) > KEY_BYTES_MAX) {
-            // Polls meet the piles in the same order each time, so the oldest would be the one that they need next.
-            self.evictions.update(|count| count.wrapping_add(0x9e37_79b9_7f4a_7c15));
-            let place = (self.evictions.get() >> u32::BITS) as usize % piles.len();
-            piles.swap_remove(place);
+        piles.retain(|it| it.key != key || it.owner.is_some() && it.owner != owner);
+        // The transaction of the base may have rolled back some of these versions before its commit.
+        let before = (pile.oldest, pile.newest.min(committed.previous()));
+        let after = (pile.oldest.max(committed.next()), pile.newest);
+        for (oldest, newest) in [before, after].into_iter().filter(|(oldest, newest)| oldest <= newest) {
+            if piles.len() >= PILES_MAX {
+                // Polls meet the piles in the same order each time, so the oldest would be the one that they need next.
+                self.evictions.update(|count| count.wrapping_add(0x9e37_79b9_7f4a_7c15));
+                piles.swap_remove((self.evictions.get() >> u32::BITS) as usize % PILES_MAX);
+            }
+            let (key, state, condition) = (key.to_vec(), reader.moment.state, condition.clone());
+            piles.push(Known { key, oldest, newest, state, condition, owner });
         }
-        piles.push(Known { gap, oldest, newest: pile.newest });
+        self.newest.update(|newest| newest.max(pile.newest));
     }
 
-    /// The pile that has this version, if it serves the reader.
-    pub fn find(&self, key: &[u8], version: Timestamp, reader: &Reader, provisional: &Provisional) -> Option<Pile> {
-        let mut piles = self.known.borrow_mut();
-        let Known { gap, oldest, newest } =
-            piles.iter_mut().find(|it| (it.oldest..=it.newest).contains(&version) && it.gap.start == key)?;
-        gap.serves(reader, provisional).then(|| {
-            let dead = Dead { since: Timestamp::MIN, undecided: gap.condition.as_ref().map(|it| it.versions) };
-            Pile { oldest: *oldest, newest: *newest, dead, versions: 0 }
+    /// The pile that has this version and serves the reader.
+    pub fn find(&self, key: &[u8], version: Timestamp, reader: &Reader) -> Option<Pile> {
+        let (mut piles, provisional) = (self.known.borrow_mut(), self.retention.provisional.borrow());
+        let mut found = piles.iter_mut().filter(|it| (it.oldest..=it.newest).contains(&version) && it.key == key);
+        found.find_map(|Known { oldest, newest, state, condition, .. }| {
+            (*state <= reader.moment.state && serves(condition, &reader.own, &provisional)).then(|| {
+                let dead = Dead { since: Timestamp::MIN, undecided: condition.as_ref().map(|it| it.versions) };
+                Pile { oldest: *oldest, newest: *newest, dead, versions: 0 }
+            })
         })
     }
 }

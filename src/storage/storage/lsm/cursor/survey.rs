@@ -4,21 +4,16 @@
 //! read from the memtable and cut out of the runs. If their tables were written (`trace`) and the memtable does not have all those keys,
 //! the runs are discarded.
 
-use super::STEPS_PER_SEEK;
+use super::gaps::{Gaps, KEPT_GAPS};
 use super::index_gaps::{Chain, Gap, Moment, Reader, set_bound};
 use super::margin::{Margins, bound_of};
 use super::piles::Pile;
 use super::progress::{Dead, Progress};
 use super::undecided::Condition;
-use super::{gaps::Gaps, sources::is_beyond, trace::Trace, watches::ROWS_MAX};
-use crate::base::{key::successor, time::Timestamp};
+use super::{sources::is_beyond, trace::Trace, watches::ROWS_MAX};
+use crate::base::time::Timestamp;
 use crate::storage::lsm::{
-    arena::Mark,
-    head::head_of,
-    memtable::Memtable,
-    retention::{Provisional, View},
-    spare::Spare,
-    version::Snapshot,
+    arena::Mark, head::head_of, memtable::Memtable, retention::View, spare::Spare, version::Snapshot,
 };
 use std::ops::{Bound, Range};
 use std::rc::Rc;
@@ -104,8 +99,6 @@ pub struct Runs {
     first: Option<Vec<u8>>,
     /// In `bounds`: the starts of the gaps that the cursor has entered, and that were not known to have entries.
     met: Vec<Range<usize>>,
-    /// In `bounds`: the keys directly behind the rows that have many old versions in an SSTable, with the times of those rows.
-    versioned: Vec<(Range<usize>, Timestamp)>,
     /// See [`NextGap::Known`].
     before_next: Vec<u8>,
     /// That of the current key, if `Survey::has_pile`.
@@ -143,7 +136,8 @@ impl Runs {
         let entries = progress.skipped - self.skipped_before + u64::from(self.follows_gap && meets_gap);
         let saves_steps = entries > 1 || progress.found == 0 || self.follows_gap || meets_gap;
         let is_wanted = entries >= LONG_RUN_ENTRIES || progress.is_short() && saves_steps;
-        let has_room = self.has_room() || progress.found <= ROWS_MAX && self.bounds.len() < POLL_BOUND_BYTES_MAX;
+        let fits_poll = || self.bounds.len() < POLL_BOUND_BYTES_MAX || self.finished.len() < KEPT_GAPS;
+        let has_room = self.has_room() || progress.found <= ROWS_MAX && fits_poll();
         if is_wanted && start < end && has_room {
             let [start, end] = [start, end].map(|bound| push_bound(&mut self.bounds, bound));
             let spanned = self.spanned.unwrap_or(0);
@@ -166,8 +160,7 @@ impl Runs {
 
     /// A key of each gap and margin that the scan may add, except the margin at its origin.
     fn starts(&self) -> impl Iterator<Item = &[u8]> {
-        let others = self.met.iter().chain(self.versioned.iter().map(|(key, _)| key));
-        self.finished.iter().map(|run| &run.start).chain(others).map(|start| &self.bounds[start.clone()])
+        self.finished.iter().map(|run| &run.start).chain(&self.met).map(|start| &self.bounds[start.clone()])
     }
 
     fn has_room(&self) -> bool {
@@ -189,13 +182,7 @@ impl Runs {
             if gaps.note_met(start)
                 && let Some(margin) = margins.before(start)
             {
-                gaps.add(margin);
-            }
-        }
-        for (key, since) in self.versioned.iter().map(|(key, since)| (&self.bounds[key.clone()], *since)) {
-            if let Some(gap) = margins.of_versions(key, since, 2 * STEPS_PER_SEEK) {
-                gaps.add(gap);
-                gaps.note_met(key);
+                gaps.add(margin, &[]);
             }
         }
     }
@@ -205,7 +192,6 @@ impl Runs {
         (self.recorded, self.fresh_entries, self.breaks) = (0, 0, 0);
         self.finished.clear();
         self.met.clear();
-        self.versioned.clear();
         self.bounds.clear();
         self.bounds.capacity() + self.near.capacity() + self.far.capacity() + self.before_next.capacity()
     }
@@ -320,7 +306,7 @@ impl Survey {
         let entries = runs.finished.iter().map(|run| run.entries).sum();
         let Some(first) = self.first_missed(&gaps.trace, active, starts, entries) else { return false };
         let missed = active.since(first).map(|written| written.key);
-        gaps.add_found(new.iter().map(|run| runs.gap_of(run, &self.reader)).chain(margin), missed);
+        gaps.add_found(new.iter().map(|run| runs.gap_of(run, &self.reader)).chain(margin), missed, &self.reader);
         runs.recorded = runs.finished.len();
         true
     }
@@ -383,7 +369,7 @@ impl Survey {
     /// `dead`, and returns the timestamp from which the cursor must go on.
     pub fn pass_unseen(
         &mut self,
-        (gaps, provisional): (&Gaps, &Provisional),
+        gaps: &Gaps,
         (key, version): (&[u8], Timestamp),
         dead: &mut Dead,
         progress: &mut Progress,
@@ -396,8 +382,7 @@ impl Survey {
             *pile = Pile::default();
         }
         pile.add(Pile::of(version, *dead));
-        // Most rows have a single one.
-        let known = (pile.versions > 1).then(|| gaps.piles.find(key, version, &self.reader, provisional))??;
+        let known = gaps.piles.find(key, version, &self.reader)?;
         pile.add(known);
         dead.add(known.dead);
         progress.pass_undecided(known.dead.undecided);
@@ -410,14 +395,14 @@ impl Survey {
         self.has_pile = false;
     }
 
-    /// They do. A reader with versions of its own records no pile, because the row may be one of them, whose commit time is unknown.
+    /// The versions that it has just passed lie directly on `base`, if that is known: a row, or a version that is too new.
     #[inline]
-    pub fn record_pile(&mut self, key: &[u8], row_time: Timestamp, gaps: &Gaps) {
+    pub fn end_pile(&mut self, key: &[u8], base: Option<Timestamp>, gaps: &Gaps) {
         if std::mem::take(&mut self.has_pile)
-            && let Some(runs) = self.runs.as_ref().filter(|_| self.reader.own.is_empty())
+            && let Some((runs, base)) = self.runs.as_ref().zip(base)
             && !gaps.trace.may_be_written(key, self.last_write)
         {
-            gaps.piles.add(key, &runs.pile, row_time, self.reader.moment.state);
+            gaps.piles.add(key, runs.pile, base, &self.reader);
         }
     }
 
@@ -463,18 +448,6 @@ impl Survey {
         is_short && gaps.may_have(key) && gaps.next_after(key, reader, look) == Some(true)
     }
 
-    /// Forward: the cursor seeks past the old versions of a key, after it has stepped over many.
-    pub fn pass_versions(&mut self, key: &[u8], since: Timestamp, progress: &mut Progress) {
-        progress.skipped += STEPS_PER_SEEK;
-        if self.is_in_run || !progress.takes_margins() {
-            return;
-        }
-        let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
-        if runs.has_room() {
-            runs.versioned.push((push_bound(&mut runs.bounds, &successor(key)), since));
-        }
-    }
-
     /// The far bound of the gap that was just entered.
     pub fn target(&self) -> &[u8] {
         self.runs.as_ref().map_or(&[], |runs| if runs.spanned.is_some() { &runs.far } else { &runs.near })
@@ -508,21 +481,14 @@ impl Survey {
         let first = runs.first.take().filter(|_| takes_small && progress.is_short());
         let margins = Margins { snapshot, state: self.reader.moment.state, spare: &self.spare };
         let margin = first.and_then(|first| margins.at_origin(origin, &first, self.forward));
-        let has_margins = margin.is_some() || progress.takes_margins() && runs.met.len() + runs.versioned.len() > 0;
+        let has_margins = margin.is_some() || progress.takes_margins() && !runs.met.is_empty();
         let mut recorded = Recorded::default();
         if entries >= NEW_ENTRIES_MIN || takes_small && (entries > 0 || has_margins) {
             if self.record(&mut runs, margin, gaps, &snapshot.active) {
                 if progress.takes_margins() {
                     runs.join_to_rows(gaps, &margins);
                 }
-                // A lookahead would put its own gaps in the place of those that serve this transaction.
-                if !runs
-                    .finished
-                    .iter()
-                    .any(|run| run.dead.undecided.is_some_and(|it| it.own(&self.reader.own).is_some()))
-                {
-                    (recorded.entries, recorded.are_first) = (entries, known == Some(0));
-                }
+                (recorded.entries, recorded.are_first) = (entries, known == Some(0));
             } else {
                 let lost = runs.finished[runs.recorded..].iter().filter(|run| run.rows < ROWS_MAX);
                 let early: u64 = lost.map(|run| run.entries).sum();

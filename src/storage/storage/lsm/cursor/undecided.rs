@@ -45,7 +45,7 @@ impl Undecided {
     }
 
     /// The count and the last of a reader's own versions in the range. These tell which ones it sees.
-    pub fn own(&self, own: &[Timestamp]) -> Option<(usize, Timestamp)> {
+    fn own(&self, own: &[Timestamp]) -> Option<(usize, Timestamp)> {
         let within = &own[own.partition_point(|at| *at < self.oldest)..own.partition_point(|at| *at <= self.newest)];
         Some((within.len(), *within.last()?))
     }
@@ -70,13 +70,18 @@ impl Condition {
         !self.versions.has_seen
     }
 
+    /// Whether the reader that has found the gap has versions within their time.
+    pub fn has_own(&self) -> bool {
+        self.own.is_some()
+    }
+
     /// Whether a reader with these provisional versions sees the same ones.
-    pub fn admits(&self, own: &[Timestamp]) -> bool {
+    fn admits(&self, own: &[Timestamp]) -> bool {
         self.versions.own(own).map_or(self.is_shared(), |own| Some(own) == self.own)
     }
 
     /// Looks at the decisions since the last call. A rollback changes nothing for the readers that did not see its versions.
-    pub fn check(&mut self, provisional: &Provisional) -> Verdict {
+    fn check(&mut self, provisional: &Provisional) -> Verdict {
         let Undecided { oldest, newest, checked, .. } = self.versions;
         match provisional.decided_after(oldest..=newest, checked) {
             Decided::Nothing => {}
@@ -94,9 +99,23 @@ impl Condition {
     }
 }
 
+/// False once a decision may have brought rows. A condition that is no longer needed is removed.
+#[inline]
+pub fn holds(condition: &mut Option<Box<Condition>>, provisional: &Provisional) -> bool {
+    let Some(verdict) = condition.as_mut().map(|condition| condition.check(provisional)) else { return true };
+    condition.take_if(|_| verdict == Verdict::Needless);
+    verdict != Verdict::Broken
+}
+
+/// Whether it holds, and admits a reader with these provisional versions.
+#[inline]
+pub fn serves(condition: &mut Option<Box<Condition>>, own: &[Timestamp], provisional: &Provisional) -> bool {
+    holds(condition, provisional) && condition.as_ref().is_none_or(|condition| condition.admits(own))
+}
+
 /// What decisions have done to a condition.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+enum Verdict {
     Holds,
     /// All its versions were rolled back.
     Needless,

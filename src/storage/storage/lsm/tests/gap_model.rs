@@ -1,11 +1,11 @@
 //! Scans that use gaps and piles give the rows of a model, beside writes, open transactions, loads and compactions.
 
 use super::gaps::{DIRECTIONS, index_of};
-use super::{Random, open, row_key, simulated, tiny};
-use crate::base::{pack::Pack, time::Timestamp};
+use super::{Random, bulk_of, open, row_key, simulated, tiny};
+use crate::base::time::Timestamp;
 use crate::env::Env;
 use crate::storage::log::LogPosition;
-use crate::storage::lsm::{Bulk, Cursor, DeletedRange, Direction, Lsm, Options, Resolution, View};
+use crate::storage::lsm::{Cursor, DeletedRange, Direction, Lsm, Options, Resolution, View};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, Range, RangeBounds};
 use std::{path::Path, rc::Rc, time::Duration};
@@ -102,11 +102,8 @@ impl Model {
         }
         let at = self.tick();
         self.lsm.engine().options.retention.provisional.borrow_mut().set(at, Resolution::Open);
-        let (writes, mut bulk, mut pack) = (self.writes(Some(number)), Bulk::new(at), Pack::default());
-        writes.iter().for_each(|(row, value)| pack.push(&self.key(*row), value.as_deref(), false, *row));
-        bulk.take(pack).unwrap();
-        assert!(bulk.sort(env).await.is_none());
-        bulk.arrange(env).await;
+        let writes = self.writes(Some(number));
+        let bulk = bulk_of(env, writes.iter().map(|(row, value)| (self.key(*row), value.as_deref())), at.0).await;
         match self.random.below(6) {
             0 => drop(self.lsm.install(bulk)),
             1 => {

@@ -1,9 +1,9 @@
 //! Scans seek past the dead keys that earlier scans have found, and give the same rows.
 
-use super::{open, row_key, scan, simulated, write_rows};
-use crate::base::{key::prefix_end, pack::Pack, time::Timestamp};
+use super::{bulk_of, open, row_key, scan, simulated, write_rows};
+use crate::base::{key::prefix_end, time::Timestamp};
 use crate::storage::log::LogPosition;
-use crate::storage::lsm::{Bulk, Direction, Lsm, Options, Resolution, View};
+use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View};
 use std::ops::{Bound, Range};
 use std::time::Duration;
 
@@ -72,18 +72,23 @@ fn the_old_versions_of_a_row_are_passed_with_the_gap_beside_it() {
 }
 
 #[test]
-fn a_scan_seeks_at_once_from_a_row_that_had_many_versions_in_an_sstable() {
-    simulated(|env| async move {
-        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        // No gap may take the place of this key, which directly follows a row.
-        let neighbour = [row_key(1, 5), vec![0]].concat();
-        lsm.apply([(&neighbour[..], Some(&b"job"[..]))], Timestamp(2), LogPosition(2));
-        (2..15).for_each(|at| write_rows(&lsm, 1, 0..24, Some(b"job"), at));
-        lsm.flush().await.unwrap();
-        assert_eq!(cost(&lsm, 14, Direction::Forward).await, (25, 24 * 16));
-        assert_eq!(cost(&lsm, 14, Direction::Forward).await, (25, 16));
-        lsm.close().await.unwrap();
-    });
+fn a_short_queue_keeps_its_gaps_however_long_its_keys_are() {
+    for (direction, bytes) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, 2000), (direction, 16_000)]) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 256 << 20)).await;
+            for (row, at) in (0..400_u64).flat_map(|row| [(row, 2), (row, 3)]) {
+                let key = [row_key(1, 0), vec![7; bytes], row.to_be_bytes().into()].concat();
+                let value = (at == 2 || row % 10 == 0).then_some(&b"job"[..]);
+                lsm.apply([(&key[..], value)], Timestamp(at), LogPosition(at));
+            }
+            assert!(cost(&lsm, 3, direction).await.1 > 700, "the control");
+            for _ in 0..3 {
+                let (rows, steps) = cost(&lsm, 3, direction).await;
+                assert!(rows == 40 && steps <= 80, "{direction:?}, {bytes}: {steps} steps");
+            }
+            lsm.close().await.unwrap();
+        });
+    }
 }
 
 /// A seek costs more than a step to the next row.
@@ -181,14 +186,7 @@ fn writes_flushes_and_loads_of_other_tables_do_not_cost_a_slow_scan_its_gaps() {
                     lsm.flush().await.unwrap();
                     write_rows(&lsm, table, 7..8, Some(b"job"), 4);
                 }
-                _ => {
-                    let (mut bulk, mut pack) = (Bulk::new(Timestamp(4)), Pack::default());
-                    pack.push(&row_key(table, 7), Some(b"job"), false, 0);
-                    bulk.take(pack).unwrap();
-                    assert!(bulk.sort(&env).await.is_none());
-                    bulk.arrange(&env).await;
-                    drop(lsm.install(bulk));
-                }
+                _ => drop(lsm.install(bulk_of(&env, [(row_key(table, 7), Some(&b"job"[..]))], 4).await)),
             }
             drop(slow);
             let (rows, steps) = cost(&lsm, 5000, Direction::Forward).await;

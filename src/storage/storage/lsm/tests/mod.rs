@@ -16,17 +16,19 @@ mod lookaheads;
 mod memory;
 mod model;
 mod newest_many;
+mod piles;
 mod sample;
 mod seek;
 pub(crate) mod segments;
 mod settle;
 mod undecided;
+mod versions;
 
 use super::manifest::edit::TableMeta;
 use super::table::properties::Properties;
-use super::{Direction, Lsm, Options, Retention, View, storage_range};
+use super::{Bulk, Direction, Lsm, Options, Retention, View, storage_range};
 use crate::base::ids::{IndexId, PartitionId, StorageId};
-use crate::base::{key, time::Timestamp};
+use crate::base::{key, pack::Pack, time::Timestamp};
 use crate::env::Env;
 use crate::env::sim::{Disk, Simulation};
 use crate::storage::log::LogPosition;
@@ -92,6 +94,16 @@ pub fn write_rows(lsm: &Lsm, storage: u32, rows: std::ops::Range<u64>, value: Op
     for row in rows {
         lsm.apply([(&row_key(storage, row)[..], value)], Timestamp(at), LogPosition(at));
     }
+}
+
+/// A load of these keys and values, ready to be installed or written as SSTables.
+pub async fn bulk_of(env: &Env, writes: impl IntoIterator<Item = (Vec<u8>, Option<&[u8]>)>, at: u64) -> Bulk {
+    let (mut bulk, mut pack) = (Bulk::new(Timestamp(at)), Pack::default());
+    writes.into_iter().zip(0..).for_each(|((key, value), line)| pack.push(&key, value, false, line));
+    bulk.take(pack).unwrap();
+    assert!(bulk.sort(env).await.is_none());
+    bulk.arrange(env).await;
+    bulk
 }
 
 /// The values of a storage at a snapshot, in the order of the scan.

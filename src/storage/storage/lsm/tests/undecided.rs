@@ -1,30 +1,26 @@
 //! Polls seek past the versions of open transactions, and find the rows that their decisions bring or bring back.
 
 use super::gaps::{DIRECTIONS, cost};
-use super::{open, row_key, scan, simulated, write_rows};
-use crate::base::{pack::Pack, time::Timestamp};
+use super::{bulk_of, open, row_key, simulated, write_rows};
+use crate::base::time::Timestamp;
 use crate::env::Env;
 use crate::storage::log::LogPosition;
-use crate::storage::lsm::{Bulk, Direction, Lsm, Options, Resolution, View};
+use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View};
 use std::{ops::Bound, time::Duration};
 
-fn register(lsm: &Lsm, versions: &[u64], resolution: Resolution) {
+pub fn register(lsm: &Lsm, versions: &[u64], resolution: Resolution) {
     let versions = Vec::from_iter(versions.iter().copied().map(Timestamp));
     lsm.engine().options.retention.provisional.borrow_mut().set_all(&versions, resolution);
 }
 
-fn spill(lsm: &Lsm, rows: impl Iterator<Item = u64>, value: Option<&[u8]>, version: u64) {
+pub fn spill(lsm: &Lsm, rows: impl Iterator<Item = u64>, value: Option<&[u8]>, version: u64) {
     register(lsm, &[version], Resolution::Open);
     rows.for_each(|row| write_rows(lsm, 1, row..row + 1, value, version));
 }
 
 async fn load(env: &Env, lsm: &Lsm, rows: impl Iterator<Item = u64>, version: u64, as_sstables: bool) {
     register(lsm, &[version], Resolution::Open);
-    let (mut bulk, mut pack) = (Bulk::new(Timestamp(version)), Pack::default());
-    rows.for_each(|row| pack.push(&row_key(1, row), Some(b"job"), false, row));
-    bulk.take(pack).unwrap();
-    assert!(bulk.sort(env).await.is_none());
-    bulk.arrange(env).await;
+    let bulk = bulk_of(env, rows.map(|row| (row_key(1, row), Some(&b"job"[..]))), version).await;
     if as_sstables {
         for sstable in lsm.build_sstables(&bulk).await {
             lsm.ingest(sstable, Timestamp(version), LogPosition(version));
@@ -36,7 +32,7 @@ async fn load(env: &Env, lsm: &Lsm, rows: impl Iterator<Item = u64>, version: u6
 }
 
 /// The rows that a transaction with these versions finds, its steps, and whether it has passed versions that it does not see.
-async fn scan_as(lsm: &Lsm, own: &[u64], direction: Direction) -> (usize, u64, bool) {
+pub async fn scan_as(lsm: &Lsm, own: &[u64], direction: Direction) -> (usize, u64, bool) {
     let view = View { snapshot: Timestamp(4), own: own.iter().copied().map(Timestamp).collect() };
     let (before, mut rows) = (lsm.statistics().skipped_entries, 0);
     let mut cursor =
@@ -228,6 +224,53 @@ fn no_lookahead_takes_its_gap_from_a_transaction_that_has_spilled() {
     }
 }
 
+/// Two transactions have deleted their own inserts, and two others have spilled elsewhere meanwhile.
+#[test]
+fn transactions_that_poll_in_turns_keep_their_gaps() {
+    const READERS: [&[u64]; 5] = [&[10, 14], &[11, 15], &[12], &[13], &[]];
+    for direction in DIRECTIONS {
+        simulated(|env| async move {
+            let lsm = purged_queue(&env).await;
+            for (first, value, version) in [(1, true, 10), (3, true, 11), (1, false, 14), (3, false, 15)] {
+                spill(&lsm, (first..2000).step_by(4), value.then_some(b"job"), version);
+            }
+            register(&lsm, &[12, 13], Resolution::Open);
+            for own in &READERS[..4] {
+                assert!(scan_as(&lsm, own, direction).await.1 >= 2000, "the control: {own:?}");
+            }
+            for (round, own) in (1..4).flat_map(|round| READERS.map(|own| (round, own))) {
+                let (rows, steps, _) = scan_as(&lsm, own, direction).await;
+                assert!(rows == round && steps <= 6, "{direction:?}, {round}, {own:?}: {rows} rows, {steps} steps");
+                if own.is_empty() {
+                    write_rows(&lsm, 1, 100 * round as u64..100 * round as u64 + 1, Some(b"job"), 4);
+                }
+            }
+            register(&lsm, &[14], Resolution::Aborted);
+            assert_eq!(scan_as(&lsm, &[10], direction).await.0, 504);
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// The layers of a tree are bounded, and those of ended transactions make room.
+#[test]
+fn only_sixteen_open_transactions_have_gaps_of_their_own() {
+    simulated(|env| async move {
+        let lsm = purged_queue(&env).await;
+        [10, 90].into_iter().for_each(|version| spill(&lsm, (1..2000).step_by(2), Some(b"job"), version));
+        register(&lsm, &Vec::from_iter(11..29), Resolution::Open);
+        for (first, expected) in [(11, 2), (13, 0)] {
+            register(&lsm, &Vec::from_iter(11..first), Resolution::Aborted);
+            let mut misses = 0;
+            for (round, own) in (0..2).flat_map(|round| (first..29).map(move |own| (round, own))) {
+                misses += u32::from(scan_as(&lsm, &[own], Direction::Forward).await.1 > 100 && round == 1);
+            }
+            assert_eq!(misses, expected);
+        }
+        lsm.close().await.unwrap();
+    });
+}
+
 /// A load has one version for all its parts, and the first goes to another table.
 #[test]
 fn a_transaction_sees_what_it_loads_into_a_gap_that_has_served_it() {
@@ -238,98 +281,6 @@ fn a_transaction_sees_what_it_loads_into_a_gap_that_has_served_it() {
         assert_eq!(scan_as(&lsm, &[11], Direction::Forward).await.0, 1);
         load(&env, &lsm, 1001..1002, 11, false).await;
         assert_eq!(scan_as(&lsm, &[11], Direction::Forward).await.0, 2);
-        lsm.close().await.unwrap();
-    });
-}
-
-#[test]
-fn polls_seek_past_the_versions_that_a_transaction_has_piled_on_a_row() {
-    let ends = [Resolution::Aborted, Resolution::Committed(Timestamp(1000))];
-    let cases = ends.into_iter().flat_map(|end| [(end, false), (end, true)]);
-    for ((end, is_flushed), direction) in cases.flat_map(|case| DIRECTIONS.map(|it| (case, it))) {
-        simulated(|env| async move {
-            let (lsm, versions) = (open(&env, &Options::new("/lsm", 64 << 20)).await, Vec::from_iter(10..610));
-            write_rows(&lsm, 1, 0..3, Some(b"job"), 2);
-            for part in versions.chunks(300) {
-                // The last statement deletes the jobs.
-                part.iter().for_each(|at| spill(&lsm, 0..3, (*at < 609).then_some(&[7; 100][..]), *at));
-                if is_flushed && part[0] == 10 {
-                    lsm.flush().await.unwrap();
-                }
-                assert!(scan_as(&lsm, &[], direction).await.1 >= 900, "the control");
-                let (rows, steps, has_passed_newer) = scan_as(&lsm, &[], direction).await;
-                assert!(rows == 3 && steps <= 12 && has_passed_newer, "{direction:?}, {is_flushed}: {steps} steps");
-            }
-            assert_eq!(scan(&lsm, 1, 700, direction).await, [b"job"; 3]);
-            assert_eq!(scan_as(&lsm, &versions, direction).await.0, 0);
-            register(&lsm, &versions, end);
-            let (rows, steps) = cost(&lsm, 1000, direction).await;
-            assert!(if end == Resolution::Aborted { rows == 3 && steps <= 12 } else { rows == 0 }, "{rows}, {steps}");
-            lsm.close().await.unwrap();
-        });
-    }
-}
-
-/// The row's transaction has rolled back to a savepoint before its commit, so a version of the pile is older than that commit.
-#[test]
-fn a_flush_that_gives_a_row_its_commit_time_does_not_move_it_into_a_pile() {
-    for (direction, snapshot) in DIRECTIONS.into_iter().flat_map(|direction| [(direction, 5), (direction, 50)]) {
-        simulated(|env| async move {
-            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-            write_rows(&lsm, 1, 0..1, Some(b"old"), 2);
-            spill(&lsm, 0..1, Some(b"new"), 10);
-            spill(&lsm, 0..1, Some(b"undone"), 11);
-            register(&lsm, &[11], Resolution::Aborted);
-            register(&lsm, &[10], Resolution::Committed(Timestamp(12)));
-            (20..40).for_each(|version| spill(&lsm, 0..1, Some(b"open"), version));
-            cost(&lsm, snapshot, direction).await;
-            lsm.flush().await.unwrap();
-            let (_, steps) = cost(&lsm, 50, Direction::Forward).await;
-            assert_eq!(steps <= 3, snapshot == 50, "{direction:?}: {steps} steps");
-            for direction in DIRECTIONS {
-                assert_eq!(scan(&lsm, 1, 50, direction).await, [b"new"], "{direction:?}, {snapshot}");
-            }
-            lsm.close().await.unwrap();
-        });
-    }
-}
-
-#[test]
-fn a_few_piles_too_many_cost_a_few() {
-    simulated(|env| async move {
-        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        for table in [1, 2] {
-            write_rows(&lsm, table, 0..65, Some(b"job"), 2);
-        }
-        for version in 10..60 {
-            spill(&lsm, 0..65, Some(b"job"), version);
-            write_rows(&lsm, 2, 0..65, Some(b"job"), version);
-        }
-        let mut rounds = Vec::new();
-        for _ in 0..5 {
-            scan(&lsm, 2, 4, Direction::Forward).await;
-            rounds.push(cost(&lsm, 4, Direction::Forward).await.1);
-        }
-        assert!(rounds[0] == 65 * 50 && rounds[1..].iter().all(|steps| *steps < rounds[0] / 4), "{rounds:?}");
-        lsm.close().await.unwrap();
-    });
-}
-
-/// A new leader's clock may be behind the versions that the old one has rolled back.
-#[test]
-fn a_version_that_lands_in_a_pile_is_found() {
-    simulated(|env| async move {
-        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        write_rows(&lsm, 1, 0..1, Some(b"job"), 2);
-        let versions = Vec::from_iter((10..50).step_by(2));
-        versions.iter().for_each(|at| spill(&lsm, 0..1, Some(b"lost"), *at));
-        register(&lsm, &versions, Resolution::Aborted);
-        assert_eq!(
-            [cost(&lsm, 60, Direction::Forward).await, cost(&lsm, 60, Direction::Forward).await],
-            [(1, 20), (1, 2)]
-        );
-        write_rows(&lsm, 1, 0..1, Some(b"new"), 21);
-        assert_eq!(scan(&lsm, 1, 60, Direction::Forward).await, [b"new"]);
         lsm.close().await.unwrap();
     });
 }

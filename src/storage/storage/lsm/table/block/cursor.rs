@@ -130,6 +130,31 @@ impl BlockCursor {
         Ok(())
     }
 
+    /// Lets the next step pass the older versions of the current key in this block. It searches the restarts, and so reads the
+    /// heads of two restart intervals at most.
+    #[inline]
+    pub fn pass_versions(&mut self) -> Result<(), Malformed> {
+        let Some(block) = self.block.as_ref().filter(|block| !block.plain) else { return Ok(()) };
+        while self.next < block.entries_end {
+            let head = block.head(self.next)?;
+            if self.key.get(head.shared..) != Some(&block.bytes[head.key_start..head.value_start]) {
+                break;
+            }
+            let last_restart = match head.shared {
+                0 => block.restart(block.restart_before(&self.key, Timestamp::MIN)?),
+                _ => 0,
+            };
+            self.next = head.value_end.max(last_restart);
+        }
+        Ok(())
+    }
+
+    /// Backward: false if the entry before is known to have another key.
+    #[inline]
+    pub fn may_have_newer(&self) -> bool {
+        self.trail.last().is_none_or(|step| self.trail_keys[step.key_start..step.key_end] == self.key)
+    }
+
     /// Whether nothing of the block is left to walk over.
     pub fn is_at_end(&self) -> bool {
         self.block.as_ref().is_none_or(|block| self.next >= block.entries_end)

@@ -1,0 +1,61 @@
+//! A scan passes the old versions of a row in one step for each memtable or SSTable that has any, however many they are.
+
+use super::gaps::{DIRECTIONS, cost};
+use super::undecided::{scan_as, spill};
+use super::{open, scan, simulated, write_rows};
+use crate::storage::lsm::{Direction, Options};
+
+#[test]
+fn the_old_versions_in_an_sstable_cost_one_step() {
+    let shapes = [(1, 4000, 1), (4, 4000, 1), (16, 4000, 1), (4, 200, 1), (4, 4000, 2), (4, 200, 2)];
+    for ((restart_interval, block_bytes, sstables), versions) in
+        shapes.into_iter().flat_map(|shape| [2_u64, 3, 8, 9, 300].map(|versions| (shape, versions)))
+    {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options { restart_interval, block_bytes, ..Options::new("/lsm", 64 << 20) }).await;
+            let last: u64 = sstables * versions;
+            for at in 1..=last {
+                write_rows(&lsm, 1, 0..24, Some(&at.to_be_bytes()), at);
+                if at % versions == 0 {
+                    lsm.flush().await.unwrap();
+                }
+            }
+            for direction in DIRECTIONS {
+                for at in [1, 2, last / 2, last - 1, last] {
+                    assert_eq!(scan(&lsm, 1, at, direction).await, vec![at.to_be_bytes(); 24]);
+                }
+                // A descending scan meets the oldest version of each SSTable, and then its newest.
+                let steps = if direction == Direction::Forward { sstables } else { 2 * sstables - 1 };
+                let case = (restart_interval, block_bytes, sstables, versions, direction);
+                // Some of its rows span two index blocks.
+                let more = if direction == Direction::Backward && block_bytes == 200 { 6 } else { 0 };
+                let (_, found) = cost(&lsm, last, direction).await;
+                assert!((24 * steps..=24 * steps + more).contains(&found), "{case:?}: {found} steps");
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// The newest version at the snapshot is none that the scan sees, or the newest that it sees is after the snapshot.
+#[test]
+fn a_descending_scan_finds_its_version_below_undecided_ones_and_among_its_own() {
+    for (open_versions, is_flushed) in [1, 2, 300].into_iter().flat_map(|open| [(open, false), (open, true)]) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            (1..=500_u64).for_each(|at| write_rows(&lsm, 1, 0..3, Some(&at.to_be_bytes()), at << 20));
+            let own = Vec::from_iter((501..501 + open_versions).map(|at| at << 20));
+            own.iter().for_each(|at| spill(&lsm, 0..3, Some(b"open"), *at));
+            if is_flushed {
+                lsm.flush().await.unwrap();
+            }
+            assert_eq!(scan(&lsm, 1, 1000 << 20, Direction::Backward).await, vec![500_u64.to_be_bytes(); 3]);
+            let (_, steps) = cost(&lsm, 1000 << 20, Direction::Backward).await;
+            assert!(steps <= 3 * 5, "{open_versions}, {is_flushed}: {steps} steps");
+            scan_as(&lsm, &own, Direction::Backward).await;
+            let (rows, steps, _) = scan_as(&lsm, &own, Direction::Backward).await;
+            assert!(rows == 3 && steps <= 3 * 5, "{open_versions}, {is_flushed}: {steps} own steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
