@@ -24,8 +24,8 @@ fn lines(keys: Range<u64>) -> String {
     keys.map(|key| format!("{key}\t{}\t{}\n", key / ROWS, "v".repeat(100))).collect()
 }
 
-async fn begin_copy(session: &mut Session) -> Result<()> {
-    let mut script = session.parse_script("COPY loads FROM STDIN").await?;
+pub(super) async fn begin_copy(session: &mut Session, table: &str) -> Result<()> {
+    let mut script = session.parse_script(&format!("COPY {table} FROM STDIN")).await?;
     let statement = session.next_statement(&mut script).await?.expect("it is a statement");
     session.start_simple(&statement, script.statements()).await.map(drop)
 }
@@ -37,7 +37,7 @@ async fn end_copy(session: &mut Session, keys: Range<u64>) -> Result<()> {
 }
 
 pub(super) async fn copy(session: &mut Session, keys: Range<u64>) -> Result<()> {
-    begin_copy(session).await?;
+    begin_copy(session, "loads").await?;
     end_copy(session, keys).await
 }
 
@@ -211,7 +211,7 @@ fn rows_after_a_handover(adjust: Adjust) -> i64 {
         let (all, session) = (&scenario.machines.all, &mut session(&scenario.machines.all[0]));
         ask(session, CREATE).await.unwrap();
         scenario.env.sleep(BALANCED).await;
-        begin_copy(session).await.unwrap();
+        begin_copy(session, "loads").await.unwrap();
         session.copy_data(lines(0..7500).as_bytes()).await.unwrap();
         scenario.env.sleep(Duration::from_secs(1)).await;
         assert!(led(&all[0]).iter().any(|(_, transactions)| transactions.statistics().buffered_bytes > 0));

@@ -394,7 +394,7 @@ fn a_poll_that_finds_no_free_job_takes_one_step_for_each_updated_one() {
                     [(format!("DELETE FROM job WHERE id = ({next})"), "DELETE 0"), (next, "SELECT 0")]
                 {
                     let (result, steps) = queue.run(&poll).await;
-                    assert!(result == expected && (80..=90).contains(&steps), "{poll}: {result}, {steps} steps");
+                    assert!(result == expected && (45..=90).contains(&steps), "{poll}: {result}, {steps} steps");
                 }
             }
             if !filter.is_empty() {

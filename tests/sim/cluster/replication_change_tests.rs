@@ -4,6 +4,7 @@ use super::{
     clock_tests::{pass, write_in_the_future},
     history_tests::small_plan,
     job_tests::{keyspace, settle},
+    load_tests::begin_copy,
     statement_tests::{ask, session, shard},
     tests::{found, plan, with_table_of},
     *,
@@ -121,6 +122,21 @@ fn the_job_waits_for_a_replica_that_is_cut_off() {
         scenario.machines.simulation.mend_all();
         await_text(env, first, MODE, "raft").await;
         assert_eq!([text(first, ROWS).await, text(first, LISTED).await], ["2=away", ""]);
+    });
+}
+
+#[test]
+fn a_copy_into_a_multi_leader_table_that_changes_meanwhile_can_be_retried() {
+    with_table_of(small(1), |scenario| async move {
+        create(&scenario, "replication = 'multi', rf = 3").await;
+        let machine = &scenario.machines.all[0];
+        let mut loader = session(machine);
+        begin_copy(&mut loader, "t").await.unwrap();
+        loader.copy_data(b"2\tnew\n").await.unwrap();
+        text(machine, "ALTER TABLE t SET (rf = 2)").await;
+        let error = loader.copy_done().await.unwrap_err();
+        assert_eq!((error.state(), error.effect()), (SqlState::SERIALIZATION_FAILURE, Effect::NotDone), "{error:?}");
+        assert_eq!(text(machine, ROWS).await, "1=old");
     });
 }
 

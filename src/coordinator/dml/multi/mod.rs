@@ -29,6 +29,7 @@ use crate::{
         mutation::Mutator,
         plan::{ChangeFound, Insert, Node, expressions::columns_of},
     },
+    txn::stale_snapshot,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -120,7 +121,9 @@ async fn modify_rows(
 }
 
 fn mutator_of<'a>(execution: &Execution<'_>, catalog: &'a Catalog, table: &'a Table) -> Result<Mutator<'a>> {
-    let (mutator, shard) = (Mutator::new(table, layout(catalog, table)?), &execution.connection.core.shard);
+    // The statement holds no lock, so the table may have been rewritten or dropped since it began.
+    let layout = layout(catalog, table).map_err(|_| stale_snapshot().with_stale_catalog())?;
+    let (mutator, shard) = (Mutator::new(table, layout), &execution.connection.core.shard);
     let rules = if table.has_row_rules() { shard.tablets().multi().rules(&shard.catalog(), table)? } else { None };
     Ok(match rules {
         Some(rules) => mutator.with_rules(rules, execution.connection.may_show_values(table.id)),

@@ -3,8 +3,8 @@
 //! Streams would run far ahead of their reader, and the transaction would depend on the whole range. So the scan runs with a limit,
 //! which in a cluster also takes only one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit,
 //! and at last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
-//! earlier round has given are recognized by their values, and not by their number. Rounds without fragments come first
-//! (`program/scan.rs`), except for a scan in a cluster that filters or computes. Each of those goes on where the last has ended.
+//! earlier round has given are recognized by their values, and not by their number. Two rounds without fragments come first
+//! (`program/scan.rs`), except for a scan in a cluster that filters or computes. The second goes on where the first has ended.
 
 use super::{
     gather::{Query, targets_of},
@@ -170,7 +170,7 @@ impl Rounds {
         }
         self.direct = match is_partial {
             false => Direct::Complete,
-            true if entries < SHORT_ENTRIES_MAX => Direct::Due { entries: SHORT_ENTRIES_MAX.min(entries * GROWTH) },
+            true if entries < SHORT_ENTRIES_MAX => Direct::Due { entries: SHORT_ENTRIES_MAX },
             true => Direct::Over,
         };
         self.given.expect_all();

@@ -5,7 +5,7 @@ use super::undecided::{register, scan_as, spill};
 use super::{open, scan, simulated, write_rows};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::{Direction, Options, Resolution, View};
-use std::{ops::Bound, time::Duration};
+use std::ops::Bound;
 
 #[test]
 fn polls_seek_past_the_versions_that_a_transaction_has_piled_on_a_row() {
@@ -131,15 +131,11 @@ fn the_commit_of_a_row_ends_the_pile_that_its_own_transaction_has_recorded() {
             let (lsm, undone) =
                 (open(&env, &Options::new("/lsm", 64 << 20)).await, Vec::from_iter((12..40).step_by(2)));
             spill(&lsm, 0..1, Some(b"new"), 10);
-            lsm.flush().await.unwrap();
             undone.iter().for_each(|at| spill(&lsm, 0..1, Some(b"undone"), *at));
             register(&lsm, &undone, Resolution::Aborted);
-            scan_as(&lsm, &[10], direction).await;
+            assert_eq!([scan_as(&lsm, &[10], direction).await.1, scan_as(&lsm, &[10], direction).await.1], [14, 1]);
             register(&lsm, &[10], Resolution::Committed(Timestamp(21)));
-            // The SSTable gets the commit time, and the memtable keeps the pile.
-            lsm.note_decisions();
-            env.sleep(Duration::from_secs(10)).await;
-            assert_eq!(scan(&lsm, 1, 60, direction).await, [b"new"]);
+            assert_eq!(cost(&lsm, 60, direction).await, (1, 14));
             lsm.close().await.unwrap();
         });
     }
