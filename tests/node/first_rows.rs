@@ -213,8 +213,29 @@ fn taken_jobs(nodes: &[Node], locking: &str) -> Vec<i32> {
     taken
 }
 
+/// The first page has no row that passes the filter, and the second reaches the end of the table.
+fn check_rows_not_taken(nodes: &[Node]) {
+    let (mut worker, mut other) = (nodes[0].connect(), nodes[nodes.len() - 1].connect());
+    rows(
+        &mut worker,
+        "CREATE TABLE few (id int PRIMARY KEY, n int); INSERT INTO few SELECT g, g FROM generate_series(1, 100) g",
+    );
+    // The control: a job before the one that was taken.
+    for (id, conflicts) in [(101, false), (0, true)] {
+        rows(&mut worker, "BEGIN ISOLATION LEVEL SERIALIZABLE");
+        assert_eq!(
+            rows(&mut worker, "SELECT id FROM few WHERE n > 9 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"),
+            ["10"]
+        );
+        rows(&mut other, &format!("INSERT INTO few VALUES ({id}, 100)"));
+        let committed = worker.batch_execute("UPDATE few SET n = n + 1 WHERE id = 10; COMMIT");
+        assert_eq!(committed.is_err(), conflicts, "{id}: {committed:?}");
+    }
+}
+
 fn check(nodes: &[Node]) {
     check_reads(nodes);
+    check_rows_not_taken(nodes);
     assert_eq!(taken_jobs(nodes, "FOR UPDATE SKIP LOCKED"), Vec::from_iter(1..=100));
     assert!(taken_jobs(nodes, "").len() > 100, "without locks, workers take the same jobs");
 }

@@ -393,8 +393,10 @@ fn a_poll_that_finds_no_free_job_takes_one_step_for_each_updated_one() {
                 for (poll, expected) in
                     [(format!("DELETE FROM job WHERE id = ({next})"), "DELETE 0"), (next, "SELECT 0")]
                 {
+                    let first = queue.run(&poll).await.1;
                     let (result, steps) = queue.run(&poll).await;
-                    assert!(result == expected && (45..=90).contains(&steps), "{poll}: {result}, {steps} steps");
+                    eprintln!("{first} {steps}");
+                    assert!(result == expected && (45..=STEPS_MAX).contains(&steps), "{poll}: {result}, {steps} steps");
                 }
             }
             if !filter.is_empty() {

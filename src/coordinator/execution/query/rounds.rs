@@ -3,8 +3,8 @@
 //! Streams would run far ahead of their reader, and the transaction would depend on the whole range. So the scan runs with a limit,
 //! which in a cluster also takes only one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit,
 //! and at last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
-//! earlier round has given are recognized by their values, and not by their number. Two rounds without fragments come first
-//! (`program/scan.rs`), except for a scan in a cluster that filters or computes. The second goes on where the first has ended.
+//! earlier round has given are recognized by their values, and not by their number. Before that, two pages are read without
+//! fragments (`program/scan.rs`), except for a scan in a cluster that filters or computes. The second goes on where the first has ended.
 
 use super::{
     gather::{Query, targets_of},
@@ -48,9 +48,8 @@ pub(crate) struct Rounds {
     /// That of the current round. From [`BATCH_ROWS`] on there is none.
     limit: usize,
     running: Option<Query>,
-    direct: Direct,
-    /// The replies to the rounds without fragments, and their memory.
-    pages: Option<(Pages, Held)>,
+    /// Until the first round with fragments.
+    direct: Option<Direct>,
     /// Rows that the current round has read.
     read: usize,
     given: Given,
@@ -60,15 +59,17 @@ pub(crate) struct Rounds {
     measured: Measurements,
 }
 
-/// The state of the rounds without fragments.
-#[derive(Clone, Copy)]
-enum Direct {
-    /// The next one reads so many first entries.
-    Due {
-        entries: usize,
-    },
-    Complete,
-    Over,
+/// The pages that are read without fragments. Each begins with the rows of the one before.
+struct Direct {
+    pages: Pages,
+    /// The limit of the first round.
+    first: usize,
+    /// The entries of the last page, and its rows.
+    entries: usize,
+    found: Found,
+    held: Held,
+    /// The limit that the transaction has recorded.
+    recorded: usize,
 }
 
 /// The rows that have been put out.
@@ -87,8 +88,7 @@ impl Rounds {
             gather: gather.clone(),
             limit: scan.first_rows.max(1),
             running: None,
-            direct: Direct::Due { entries: scan.first_rows.max(1) },
-            pages: Some((Pages::default(), budget.hold(0))),
+            direct: Some(Direct::new(scan.first_rows.max(1), budget)),
             read: 0,
             given: Given::default(),
             held: budget.hold(0),
@@ -105,17 +105,23 @@ impl Rounds {
         Box::pin(async move {
             // A follower may have moved on between two rounds.
             if parent.followers.is_some() {
-                (self.limit, self.direct) = (BATCH_ROWS, Direct::Over);
+                (self.limit, self.direct) = (BATCH_ROWS, None);
             }
-            while let Direct::Due { entries } = self.direct {
-                if let Some(batch) = self.read_directly(entries, parent, core).await.filter(|batch| batch.rows > 0) {
-                    return Ok(Some(batch));
+            if let Some(mut direct) = self.direct.take() {
+                while self.read == direct.found.batch.rows && direct.found.is_partial {
+                    let entries = if direct.entries == 0 { direct.first } else { SHORT_ENTRIES_MAX };
+                    if direct.read(&self.gather, entries, parent, core).await.is_none() {
+                        break;
+                    }
                 }
-            }
-            if matches!(self.direct, Direct::Complete) {
-                return Ok(None);
-            } else if self.pages.take().is_some() {
-                self.begin_round(if self.read < self.limit { self.limit } else { self.limit * GROWTH }).await;
+                if self.read < direct.found.batch.rows || !direct.found.is_partial {
+                    let batch = self.hand_out(&mut direct, parent);
+                    self.direct = Some(direct);
+                    return batch;
+                }
+                self.remember(&direct.found.batch);
+                let mut limits = std::iter::successors(Some(direct.first), |limit| Some(limit * GROWTH));
+                self.begin_round(limits.find(|limit| *limit > self.read).unwrap_or(BATCH_ROWS)).await;
             }
             loop {
                 let running = match self.running.take() {
@@ -145,40 +151,21 @@ impl Rounds {
         })
     }
 
-    /// The new rows among so many first entries, if they can be read without fragments.
-    async fn read_directly(&mut self, entries: usize, parent: &Parent, core: &Core) -> Option<Batch> {
-        let context = &parent.fragment_context;
-        self.direct = Direct::Over;
-        let is_remote = !scan::is_single_node(&core.shard);
-        if !parent.reads_directly || is_remote && !scan::only_picks_columns(&self.gather.input) {
-            return None;
+    /// The next rows of a page. At first they keep to the limit, because the transaction depends on all that it is given.
+    fn hand_out(&mut self, direct: &mut Direct, parent: &Parent) -> Result<Option<Batch>> {
+        if self.read == self.limit {
+            self.limit = direct.found.batch.rows.max(self.limit * GROWTH);
         }
-        let (pages, held) = self.pages.as_mut()?;
-        let extent = Extent::of_first(&self.gather, (entries, pages), context)?;
-        let targets = targets_of(&self.gather, &context.session.catalog, context).ok()?;
-        let reading = scan::read(&core.shard, (&self.gather.input, &targets), extent, (context, parent.view));
-        let Found { batch, is_partial } = boxed(reading).await?;
-        held.change(pages.bytes());
-        self.read = batch.rows;
-        // The limit that is recorded must cover these rows, and the end of the range if the read has reached it.
-        while self.limit < batch.rows + usize::from(!is_partial) {
-            self.limit *= GROWTH;
-        }
-        if let Some(recorder) = parent.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
+        if let Some(recorder) = parent.recorder.as_ref().filter(|recorder| recorder.is_recording())
+            && std::mem::replace(&mut direct.recorded, self.limit) < self.limit
+        {
+            let context = &parent.fragment_context;
             let read = reread(&self.fragment(), &parent.view, context);
+            let targets = targets_of(&self.gather, &context.session.catalog, context)?;
             targets.iter().for_each(|target| recorder.add(target.tablet, read.clone()));
         }
-        self.direct = match is_partial {
-            false => Direct::Complete,
-            true if entries < SHORT_ENTRIES_MAX => Direct::Due { entries: SHORT_ENTRIES_MAX },
-            true => Direct::Over,
-        };
-        self.given.expect_all();
-        let batch = self.given.without_repeated(batch);
-        if is_partial && batch.rows > 0 {
-            self.remember(&batch);
-        }
-        Some(batch)
+        let first = std::mem::replace(&mut self.read, direct.found.batch.rows.min(self.limit));
+        Ok((first < self.read).then(|| direct.found.batch.slice(first, self.read - first)))
     }
 
     /// Later rounds must not give these rows again.
@@ -236,6 +223,26 @@ impl Rounds {
             true => Node::Limit { input: Box::new(input), limit: Some(count), offset: None },
             false => input,
         }
+    }
+}
+
+impl Direct {
+    fn new(first: usize, budget: &Budget) -> Direct {
+        let found = Found { batch: Batch::default(), is_partial: true };
+        Direct { pages: Pages::default(), first, entries: 0, found, held: budget.hold(0), recorded: 0 }
+    }
+
+    /// Reads a longer page. After `None` the fragments must run.
+    async fn read(&mut self, gather: &Gather, entries: usize, parent: &Parent, core: &Core) -> Option<()> {
+        let is_cheap = scan::is_single_node(&core.shard) || scan::only_picks_columns(&gather.input);
+        (parent.reads_directly && is_cheap && entries > self.entries).then_some(())?;
+        let context = &parent.fragment_context;
+        let extent = Extent::of_first(gather, (entries, &self.pages), context)?;
+        let targets = targets_of(gather, &context.session.catalog, context).ok()?;
+        self.found = boxed(scan::read(&core.shard, (&gather.input, &targets), extent, (context, parent.view))).await?;
+        self.entries = entries;
+        self.held.change(self.pages.bytes() + self.found.batch.bytes());
+        Some(())
     }
 }
 

@@ -206,7 +206,7 @@ impl View {
     }
 
     /// Searches one key for a version after `current` that it sees, and mostly finds the newest. `find` gives the key's first version at
-    /// or before a time, and its place. Only a search that `is_far` gets below several versions that it does not see, by bisection.
+    /// or before a time, and its place. Unless it `is_far`, it gives up after two versions that it does not see.
     #[inline]
     pub fn newest_seen<T>(
         &self,
@@ -221,6 +221,7 @@ impl View {
             if low >= high {
                 break;
             }
+            // A search at the top often ends it. The others halve a pile.
             let at = if search < 2 || search % 2 == 1 { high } else { high - (high - low) / 2 };
             match find(Timestamp(at)).filter(|(found, _)| found.0 > low) {
                 Some((found, _)) if self.sees(found, provisional).is_none() => high = found.0 - 1,

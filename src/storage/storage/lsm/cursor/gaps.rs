@@ -5,7 +5,7 @@
 //! An index is named by the first eight bytes of its keys.
 
 use super::index_gaps::{Chain, Gap, IndexGaps, Reader};
-use super::layers::{Layer, Layers};
+use super::layers::{BYTES_MAX, Layer, Layers};
 use super::undecided::{Undecided, holds};
 use super::{piles::Piles, trace::Trace};
 use crate::base::time::Timestamp;
@@ -17,10 +17,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The memory of one tree's gaps.
-const BYTES_MAX: usize = 256 << 10;
-/// So many gaps stay beyond that, so that a short queue keeps its own however long its keys are.
-pub const KEPT_GAPS: usize = 128;
 /// An index is crowded with so many gaps, or with so many bytes while half of the tree's memory is in use.
 const CROWDED_GAPS: usize = 768;
 const CROWDED_BYTES: usize = BYTES_MAX / 16;
@@ -53,8 +49,6 @@ pub struct Gaps {
     layers: RefCell<Layers>,
     /// Has the bit of each index with gaps, so that most others need no lookup.
     filter: Cell<u64>,
-    /// At least their memory: it is only counted exactly when it passes the bound.
-    bytes: Cell<usize>,
     /// The gaps that have gained a condition since those were last joined, and may still have it.
     conditions: Cell<usize>,
     pub trace: Trace,
@@ -83,18 +77,17 @@ impl Gaps {
 
     /// The gaps of one index.
     pub fn count_in(&self, index: u64) -> usize {
-        self.layers.borrow().shared.get(&index).map_or(0, |index| index.gaps.len())
+        self.layers.borrow().shared.indexes.get(&index).map_or(0, |index| index.gaps.len())
     }
 
     /// Whether an index has its share of the memory, so that more gaps in it would soon evict others.
     pub fn is_crowded(&self, index: u64) -> bool {
-        let (indexes, bytes) =
-            (&self.layers.borrow().shared, |it: &IndexGaps| it.gaps.iter().map(Gap::bytes).sum::<usize>());
-        indexes.get(&index).is_some_and(|own| {
+        let shared = &self.layers.borrow().shared;
+        shared.indexes.get(&index).is_some_and(|own| {
             own.gaps.len() >= CROWDED_GAPS
-                || self.bytes.get() > BYTES_MAX / 2
-                    && bytes(own) >= CROWDED_BYTES
-                    && indexes.values().map(bytes).sum::<usize>() > BYTES_MAX / 2
+                || shared.bytes > BYTES_MAX / 2
+                    && own.gaps.iter().map(Gap::bytes).sum::<usize>() >= CROWDED_BYTES
+                    && shared.gaps().map(Gap::bytes).sum::<usize>() > BYTES_MAX / 2
         })
     }
 
@@ -131,7 +124,6 @@ impl Gaps {
             true
         });
         self.piles.note_versions(version.unwrap_or(Timestamp::MIN));
-        self.grow(0);
     }
 
     fn undecided(&self, version: Timestamp) -> Option<Undecided> {
@@ -170,7 +162,7 @@ impl Gaps {
 
     /// Extends a range over the adjacent gaps in which its ends lie.
     pub fn extend_range(&self, first: &mut Vec<u8>, last: &mut Vec<u8>) {
-        let indexes = &self.layers.borrow().shared;
+        let indexes = &self.layers.borrow().shared.indexes;
         for (bound, forward) in [(first, false), (last, true)] {
             if let Some(index) = indexes.get(&head_of(bound, 0))
                 && let Some(at) = index.find(bound).or_else(|| index.find_from(bound, false))
@@ -212,34 +204,30 @@ impl Gaps {
     #[inline(never)]
     fn cut(&self, key: &[u8], undecided: &Option<Undecided>) {
         self.writes.update(|writes| writes + 1);
-        if self.writes.get().is_multiple_of(WRITES_MIN / 2)
-            && self.layers.borrow_mut().all().map(forget_unscanned).filter(|has_forgotten| *has_forgotten).count() > 0
-        {
+        if self.writes.get().is_multiple_of(WRITES_MIN / 2) {
+            self.layers.borrow_mut().all().for_each(forget_unscanned);
             self.retain(|_| true);
         }
         // The last write before a join extends its gap, so that the later ones of a large statement find their version there.
-        let may_split = self.conditions.get() + 1 < CONDITIONS_MAX;
-        let (mut bytes, mut has_condition) = (0, false);
-        self.layers.borrow_mut().visit(head_of(key, 0), |index| {
+        let (may_split, mut has_condition) = (self.conditions.get() + 1 < CONDITIONS_MAX, false);
+        for layer in self.layers.borrow_mut().all() {
+            let Some(index) = layer.indexes.get_mut(&head_of(key, 0)) else { continue };
             self.idle_scans.set(0);
             // The queue is as short as before, and the next poll may come only when the transaction has written all.
             index.writes += u64::from(undecided.is_none());
-            let Some(at) = index.find(key) else { return };
-            let part = index.gaps[at].bytes() + 2 * key.len();
-            bytes += part;
+            let Some(at) = index.find(key) else { continue };
+            let (part, mut has_split) = (index.gaps[at].bytes() + 2 * key.len(), false);
             match undecided {
                 None => index.cut(at, key),
-                Some(version) if index.note_undecided(at, key, *version, may_split) => {
-                    (bytes, has_condition) = (bytes + 2 * part, true);
+                Some(version) => {
+                    has_split = index.note_undecided(at, key, *version, may_split);
+                    has_condition |= has_split || !may_split;
                 }
-                Some(_) => has_condition |= !may_split,
             }
-        });
+            layer.grow(if has_split { 3 * part } else { part });
+        }
         if has_condition {
             self.count_condition();
-        }
-        if bytes > 0 {
-            self.grow(bytes);
         }
     }
 
@@ -247,19 +235,22 @@ impl Gaps {
         self.conditions.update(|conditions| conditions + 1);
         if self.conditions.get() >= CONDITIONS_MAX {
             self.conditions.set(0);
-            self.layers.borrow_mut().all().flat_map(Layer::values_mut).for_each(IndexGaps::join_undecided);
+            self.layers
+                .borrow_mut()
+                .all()
+                .flat_map(|layer| layer.indexes.values_mut())
+                .for_each(IndexGaps::join_undecided);
         }
     }
 
-    /// Adds a gap that a reader with these provisional versions has found.
-    pub fn add(&self, gap: Gap, own: &[Timestamp]) {
+    /// Adds a gap that a reader with this owner has found.
+    pub fn add(&self, gap: Gap, owner: Option<Timestamp>) {
         let (index, has_condition) = (head_of(&gap.start, 0), gap.condition.is_some());
-        let most = self.layers.borrow_mut().add(gap, own, &self.retention.provisional.borrow());
+        self.layers.borrow_mut().add(gap, owner, &self.retention.provisional.borrow());
         if has_condition {
             self.count_condition();
         }
         self.filter.update(|filter| filter | bit_of(index));
-        self.grow(most);
     }
 
     /// Adds the gaps that a scan has found, without the keys that were written while it was open. Some may no longer hold.
@@ -269,12 +260,12 @@ impl Gaps {
         &self,
         found: impl Iterator<Item = Gap>,
         missed: impl Iterator<Item = &'a [u8]>,
-        reader: &Reader,
+        owner: Option<Timestamp>,
     ) {
         let (mut missed, provisional) = (missed.peekable(), self.retention.provisional.borrow());
         let found = found.filter_map(|mut gap| holds(&mut gap.condition, &provisional).then_some(gap));
         if missed.peek().is_none() {
-            return found.for_each(|gap| self.add(gap, &reader.own));
+            return found.for_each(|gap| self.add(gap, owner));
         }
         let mut own = IndexGaps::default();
         found.for_each(|gap| own.add(gap));
@@ -283,25 +274,25 @@ impl Gaps {
                 own.cut(at, key);
             }
         }
-        own.gaps.into_iter().for_each(|gap| self.add(gap, &reader.own));
+        own.gaps.into_iter().for_each(|gap| self.add(gap, owner));
     }
 
     /// A short scan has met entries in the gap that has this key. Tells whether the gap begins there and lacks a margin.
     pub fn note_met(&self, key: &[u8]) -> bool {
         let mut lacks_margin = false;
-        self.layers.borrow_mut().visit(head_of(key, 0), |index| {
+        for index in self.layers.borrow_mut().all().filter_map(|layer| layer.indexes.get_mut(&head_of(key, 0))) {
             if let Some(at) = index.find(key) {
                 index.gaps[at].is_met = true;
                 lacks_margin |= index.gaps[at].start == key && !index.is_adjacent(at);
             }
-        });
+        }
         lacks_margin
     }
 
     /// If the key lies in a gap for this reader, calls `pass` with the chain from that gap on.
     pub fn follow(&self, key: &[u8], reader: &Reader, forward: bool, pass: impl FnOnce(Chain<'_>)) -> bool {
         let mut layers = self.layers.borrow_mut();
-        let Some(index) = layers.of_reader(head_of(key, 0), &reader.own) else { return false };
+        let Some(index) = layers.of_reader(head_of(key, 0), reader.owner()) else { return false };
         let found = index
             .find(key)
             .and_then(|first| index.follow(first, reader, &self.retention.provisional.borrow(), forward));
@@ -320,7 +311,7 @@ impl Gaps {
         look: impl FnOnce(&[u8], Option<Chain<'_>>) -> T,
     ) -> Option<T> {
         let mut layers = self.layers.borrow_mut();
-        let index = layers.of_reader(head_of(key, 0), &reader.own)?;
+        let index = layers.of_reader(head_of(key, 0), reader.owner())?;
         let at = index.gaps.partition_point(|gap| gap.start.as_slice() <= key);
         if index.gaps.get(at)?.start.split_last() == Some((&0, key))
             && let Some(chain) = index.follow(at, reader, &self.retention.provisional.borrow(), true)
@@ -340,7 +331,7 @@ impl Gaps {
     ) -> Option<T> {
         let name = Some(index_at(bound, forward)).filter(|name| self.filter.get() & bit_of(*name) != 0)?;
         let mut layers = self.layers.borrow_mut();
-        let index = layers.of_reader(name, &reader.own)?;
+        let index = layers.of_reader(name, reader.owner())?;
         index.follow(index.find_from(bound, forward)?, reader, &self.retention.provisional.borrow(), forward).map(pass)
     }
 
@@ -350,53 +341,24 @@ impl Gaps {
         self.idle_scans.get() >= IDLE_SCANS
     }
 
-    fn grow(&self, bytes: usize) {
-        self.bytes.update(|sum| sum + bytes);
-        if self.bytes.get() > BYTES_MAX {
-            self.retain(|_| true);
-            while self.bytes.get() > BYTES_MAX / 4 * 3 && self.layers.borrow().gaps().nth(KEPT_GAPS).is_some() {
-                self.evict();
-            }
-        }
-    }
-
-    /// Forgets the quarter that is worth least.
-    fn evict(&self) {
-        let least = {
-            let layers = self.layers.borrow();
-            let mut all = Vec::from_iter(layers.gaps());
-            let quarter = all.len() / 4;
-            all.select_nth_unstable_by(quarter, |left, right| left.rank().cmp(&right.rank()));
-            all[quarter].clone()
-        };
-        self.retain(|gap| {
-            let stays = gap.rank() > least.rank();
-            // Its margin may go, and the scan that meets it again finds that anew.
-            (gap.age, gap.is_met) = (gap.age.saturating_add(1), false);
-            stays
-        });
-    }
-
     fn retain(&self, mut stays: impl FnMut(&mut Gap) -> bool) {
-        let (mut layers, mut filter) = (self.layers.borrow_mut(), 0);
-        for layer in layers.all() {
-            layer.retain(|_, index| {
-                index.gaps.retain_mut(&mut stays);
-                index.gaps.shrink_to(2 * index.gaps.len());
-                !index.gaps.is_empty()
-            });
-            filter = layer.keys().fold(filter, |filter, index| filter | bit_of(*index));
+        let (mut filter, mut conditions) = (0, 0);
+        for layer in self.layers.borrow_mut().all() {
+            layer.retain(&mut stays);
+            // A load may have given gaps a condition.
+            layer.grow(0);
+            filter = layer.indexes.keys().fold(filter, |filter, index| filter | bit_of(*index));
+            conditions += layer.gaps().filter(|gap| gap.condition.is_some()).count();
         }
         self.filter.set(filter);
-        self.bytes.set(layers.gaps().map(Gap::bytes).sum());
-        self.conditions.update(|most| layers.gaps().filter(|gap| gap.condition.is_some()).take(most).count());
+        self.conditions.update(|most| most.min(conditions));
     }
 }
 
-/// Forgets the gaps that cost the writes more than they would save the next scan. Tells whether there were any.
-fn forget_unscanned(layer: &mut Layer) -> bool {
+/// Forgets the gaps that cost the writes more than they would save the next scan.
+fn forget_unscanned(layer: &mut Layer) {
     let mut sums = BTreeMap::<u64, (u64, u64)>::new();
-    for (name, index) in layer.iter().filter(|(_, index)| index.writes > 0) {
+    for (name, index) in layer.indexes.iter().filter(|(_, index)| index.writes > 0) {
         let (writes, entries) = sums.entry(without_partition(*name)).or_default();
         *writes += index.writes;
         *entries = index.gaps.iter().map(|gap| gap.entries).fold(*entries, u64::saturating_add);
@@ -404,8 +366,7 @@ fn forget_unscanned(layer: &mut Layer) -> bool {
     sums.retain(|_, &mut (writes, entries)| {
         writes >= WRITES_MAX || writes >= WRITES_MIN && entries <= FORGOTTEN_ENTRIES
     });
-    layer.retain(|name, index| index.writes == 0 || !sums.contains_key(&without_partition(*name)));
-    !sums.is_empty()
+    layer.indexes.retain(|name, index| index.writes == 0 || !sums.contains_key(&without_partition(*name)));
 }
 
 #[cfg(test)]
@@ -421,14 +382,14 @@ mod tests {
     fn memory_is_bounded_and_a_gap_in_use_stays() {
         let (gaps, now) = (Gaps::default(), Moment { snapshot: Timestamp(1), state: 0 });
         let key = |number: u64| [[1; 8], number.to_be_bytes()].concat();
-        gaps.add(Gap::new(&key(0), &key(5), now, 1000), &[]);
+        gaps.add(Gap::new(&key(0), &key(5), now, 1000), None);
         for number in 1..10_000 {
-            gaps.add(Gap::new(&key(10 * number), &key(10 * number + 5), now, 10), &[]);
+            gaps.add(Gap::new(&key(10 * number), &key(10 * number + 5), now, 10), None);
             gaps.note_write(&key(10 * number + 2), &None);
             assert!(has(&gaps, &key(1), now));
         }
         gaps.retain(|_| true);
-        assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.bytes.get()));
+        assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.layers.borrow().shared.bytes));
         (0..WRITES_MAX + WRITES_MIN).for_each(|_| gaps.note_write(&key(7), &None));
         assert!(!gaps.may_have(&key(1)));
     }
@@ -441,9 +402,9 @@ mod tests {
         {
             let gaps = Gaps::default();
             let key = |index: u64, at: u64| [&index.to_be_bytes()[..], &at.to_be_bytes(), &vec![0; padding]].concat();
-            gaps.add(Gap::new(&key(9, 0), &key(9, 5), now, 1 << 60), &[]);
+            gaps.add(Gap::new(&key(9, 0), &key(9, 5), now, 1 << 60), None);
             for (at, index) in (0..each).flat_map(|at| (0..indexes).map(move |index| (at, index))) {
-                gaps.add(Gap::new(&key(index, 10 * at), &key(index, 10 * at + 5), now, 1000 + at), &[]);
+                gaps.add(Gap::new(&key(index, 10 * at), &key(index, 10 * at + 5), now, 1000 + at), None);
             }
             assert!((0..indexes).all(|index| gaps.is_crowded(index) == is_crowded), "{indexes} of {each} gaps");
             assert!(gaps.count_in(9) == 1 && !gaps.is_crowded(9));
@@ -453,7 +414,7 @@ mod tests {
     #[test]
     fn the_gaps_of_a_dropped_table_go_with_the_next_flush() {
         let (gaps, now) = (Gaps::default(), Moment { snapshot: Timestamp(1), state: 0 });
-        (1..3).for_each(|table| gaps.add(Gap::new(&row_key(table, 0), &row_key(table, 5), now, 10), &[]));
+        (1..3).for_each(|table| gaps.add(Gap::new(&row_key(table, 0), &row_key(table, 5), now, 10), None));
         gaps.note_new_sstables(&Gone { storages: [StorageId(1)].into(), ..Gone::default() }, |_| Timestamp::MIN);
         assert_eq!([1, 2].map(|table| gaps.count_in(head_of(&row_key(table, 0), 0))), [0, 1]);
     }
@@ -464,7 +425,8 @@ mod tests {
         let key = |partition: u64, number: u64| [(partition % 16).to_be_bytes(), number.to_be_bytes()].concat();
         for (entries, is_polled, stay) in [(2, false, false), (2, true, true), (10, false, true)] {
             let gaps = Gaps::default();
-            (0..16).for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries), &[]));
+            (0..16)
+                .for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries), None));
             for write in 0..2 * WRITES_MIN {
                 gaps.note_write(&key(write, 7), &None);
                 assert!(!is_polled || has(&gaps, &key(write, 1), now));

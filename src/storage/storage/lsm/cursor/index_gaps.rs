@@ -30,6 +30,14 @@ pub struct Reader {
     pub own: Rc<[Timestamp]>,
 }
 
+impl Reader {
+    /// Names its transaction, if that has spilled.
+    #[inline]
+    pub fn owner(&self) -> Option<Timestamp> {
+        self.own.first().copied()
+    }
+}
+
 /// The keys in `start..end`.
 #[derive(Clone)]
 pub struct Gap {

@@ -1,4 +1,4 @@
-//! Keeps the gaps that serve one transaction from taking the place of those that serve other readers.
+//! Keeps the gaps that serve one transaction from taking the place of those that serve other readers, and bounds their memory.
 //!
 //! A key is in one gap of a layer at most. All readers use the shared layer, until one finds a gap whose condition depends on its own
 //! versions. Its transaction then gets a layer with a copy of that index's gaps.
@@ -10,75 +10,122 @@ use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::retention::{Provisional, Resolution};
 
+/// The memory of one layer.
+pub const BYTES_MAX: usize = 256 << 10;
+/// So many gaps stay beyond that, so that a short queue keeps its own however long its keys are.
+pub const KEPT_GAPS: usize = 128;
 /// Each layer costs every write into its indexes a search. Further transactions use the shared layer.
 const OWN_LAYERS_MAX: usize = 16;
 
 /// Gaps by the name of their index.
-pub type Layer = HashMap<u64, IndexGaps>;
+#[derive(Default)]
+pub struct Layer {
+    pub indexes: HashMap<u64, IndexGaps>,
+    /// At least their memory: it is only counted exactly when it passes the bound.
+    pub bytes: usize,
+}
+
+impl Layer {
+    pub fn gaps(&self) -> impl Iterator<Item = &Gap> {
+        self.indexes.values().flat_map(|index| &index.gaps)
+    }
+
+    fn add(&mut self, name: u64, gap: Gap) {
+        // It may also divide another in two.
+        let most = 2 * gap.bytes();
+        self.indexes.entry(name).or_default().add(gap);
+        self.grow(most);
+    }
+
+    /// Its gaps have gained at most so many bytes.
+    pub fn grow(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if self.bytes > BYTES_MAX {
+            self.retain(|_| true);
+            while self.bytes > BYTES_MAX / 4 * 3 && self.gaps().nth(KEPT_GAPS).is_some() {
+                self.evict();
+            }
+        }
+    }
+
+    /// Forgets the quarter that is worth least.
+    fn evict(&mut self) {
+        let mut all = Vec::from_iter(self.gaps());
+        let quarter = all.len() / 4;
+        let least = (*all.select_nth_unstable_by(quarter, |left, right| left.rank().cmp(&right.rank())).1).clone();
+        self.retain(|gap| {
+            let stays = gap.rank() > least.rank();
+            // Its margin may go, and the scan that meets it again finds that anew.
+            (gap.age, gap.is_met) = (gap.age.saturating_add(1), false);
+            stays
+        });
+    }
+
+    pub fn retain(&mut self, mut stays: impl FnMut(&mut Gap) -> bool) {
+        self.indexes.retain(|_, index| {
+            index.gaps.retain_mut(&mut stays);
+            index.gaps.shrink_to(2 * index.gaps.len());
+            !index.gaps.is_empty()
+        });
+        self.bytes = self.gaps().map(Gap::bytes).sum();
+    }
+}
 
 /// The layers of one tree.
 #[derive(Default)]
 pub struct Layers {
     pub shared: Layer,
-    /// Each with the first version of its transaction.
+    /// Each with its `Reader::owner`.
     own: Vec<(Timestamp, Layer)>,
 }
 
 impl Layers {
+    #[inline]
     pub fn all(&mut self) -> impl Iterator<Item = &mut Layer> {
         std::iter::once(&mut self.shared).chain(self.own.iter_mut().map(|(_, layer)| layer))
     }
 
-    pub fn gaps(&self) -> impl Iterator<Item = &Gap> {
-        let indexes = self.own.iter().flat_map(|(_, layer)| layer.values()).chain(self.shared.values());
-        indexes.flat_map(|index| &index.gaps)
-    }
-
-    /// Calls `visit` with the gaps of an index in each layer that has any.
+    /// The gaps of an index for a reader with this owner.
     #[inline]
-    pub fn visit(&mut self, index: u64, visit: impl FnMut(&mut IndexGaps)) {
-        self.all().filter_map(|layer| layer.get_mut(&index)).for_each(visit);
+    pub fn of_reader(&mut self, name: u64, owner: Option<Timestamp>) -> Option<&mut IndexGaps> {
+        let own = self.own.iter_mut().find(|(other, _)| Some(*other) == owner);
+        own.and_then(|(_, layer)| layer.indexes.get_mut(&name)).or_else(|| self.shared.indexes.get_mut(&name))
     }
 
-    /// The gaps of an index for a reader with these provisional versions.
-    #[inline]
-    pub fn of_reader(&mut self, index: u64, own: &[Timestamp]) -> Option<&mut IndexGaps> {
-        let layer = self.own.iter_mut().find(|(owner, _)| own.first() == Some(owner));
-        layer.and_then(|(_, layer)| layer.get_mut(&index)).or_else(|| self.shared.get_mut(&index))
-    }
-
-    /// Adds a gap that a reader with these provisional versions has found. Returns the most bytes that this may have taken.
-    pub fn add(&mut self, gap: Gap, own: &[Timestamp], provisional: &Provisional) -> usize {
-        let (name, owner) = (head_of(&gap.start, 0), own.first().copied());
-        let needs_copy = gap.condition.as_ref().is_some_and(|condition| condition.has_own());
-        let mut bytes = owner.filter(|_| needs_copy).map_or(0, |owner| self.copy(name, owner, provisional));
-        // It may also divide another in two.
-        let (most, mut is_kept) = (2 * gap.bytes(), false);
-        let wanted = self.own.iter_mut().filter(|(other, _)| gap.condition.is_none() || Some(*other) == owner);
-        for index in wanted.filter_map(|(_, layer)| layer.get_mut(&name)) {
-            index.add(gap.clone());
-            (bytes, is_kept) = (bytes + most, true);
+    /// Adds a gap that a reader with this owner has found.
+    pub fn add(&mut self, gap: Gap, owner: Option<Timestamp>, provisional: &Provisional) {
+        let (name, mut is_kept) = (head_of(&gap.start, 0), false);
+        if let Some(owner) = owner.filter(|_| gap.condition.as_ref().is_some_and(|condition| condition.has_own())) {
+            self.copy(name, owner, provisional);
+        }
+        for (other, layer) in &mut self.own {
+            if (gap.condition.is_none() || Some(*other) == owner) && layer.indexes.contains_key(&name) {
+                layer.add(name, gap.clone());
+                is_kept = true;
+            }
         }
         if !is_kept || !gap.is_private() {
-            self.shared.entry(name).or_default().add(gap);
+            self.shared.add(name, gap);
         }
-        bytes + most
     }
 
-    /// Gives a transaction its copy of an index's gaps, if there is room. Returns the bytes of a new one.
-    fn copy(&mut self, name: u64, owner: Timestamp, provisional: &Provisional) -> usize {
+    /// Gives a transaction its copy of an index's gaps, if it has none and there is room.
+    fn copy(&mut self, name: u64, owner: Timestamp, provisional: &Provisional) {
         self.forget_decided(provisional);
         if self.own.len() < OWN_LAYERS_MAX && self.own.iter().all(|(other, _)| *other != owner) {
             self.own.push((owner, Layer::default()));
         }
-        let layer = self.own.iter_mut().find(|(other, layer)| *other == owner && !layer.contains_key(&name));
-        let Some((_, layer)) = layer else { return 0 };
-        let copy = self.shared.get(&name).cloned().unwrap_or_default();
-        layer.entry(name).or_insert(copy).gaps.iter().map(Gap::bytes).sum()
+        let lacking = self.own.iter_mut().find(|(other, layer)| *other == owner && !layer.indexes.contains_key(&name));
+        if let Some((_, layer)) = lacking {
+            let copy = self.shared.indexes.get(&name).cloned().unwrap_or_default();
+            layer.bytes += copy.gaps.iter().map(Gap::bytes).sum::<usize>();
+            layer.indexes.insert(name, copy);
+        }
     }
 
     /// Forgets the layers of the transactions that have ended.
     pub fn forget_decided(&mut self, provisional: &Provisional) {
-        self.own.retain(|(owner, layer)| provisional.get(*owner) == Some(Resolution::Open) && !layer.is_empty());
+        self.own
+            .retain(|(owner, layer)| provisional.get(*owner) == Some(Resolution::Open) && !layer.indexes.is_empty());
     }
 }

@@ -5,6 +5,7 @@
 //! compaction gives a provisional version its commit time, so no version may have committed within that time either.
 
 use super::index_gaps::Reader;
+use super::layers::{BYTES_MAX, KEPT_GAPS};
 use super::progress::Dead;
 use super::undecided::{Condition, Undecided, holds, serves};
 use crate::base::time::Timestamp;
@@ -12,8 +13,6 @@ use crate::storage::lsm::retention::{Resolution, Retention};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// The piles of one tree.
-const PILES_MAX: usize = 128;
 /// A seek past fewer versions saves nothing.
 const VERSIONS_MIN: u64 = 3;
 
@@ -51,13 +50,22 @@ struct Known {
     /// See `Moment::state`.
     state: u64,
     condition: Option<Box<Condition>>,
-    /// The first version of the transaction that has found it, if the condition admits that one besides the readers without versions.
+    /// That of the reader that has found it, if the condition depends on that reader's versions.
     owner: Option<Timestamp>,
+    /// It has served a scan since an eviction last spared it.
+    is_used: bool,
+}
+
+impl Known {
+    fn bytes(&self) -> usize {
+        size_of::<Known>() + size_of::<Condition>() + self.key.len()
+    }
 }
 
 /// The known piles of one tree.
 #[derive(Default)]
 pub struct Piles {
+    /// In the order of their keys.
     known: RefCell<Vec<Known>>,
     /// No pile has a newer version.
     newest: Cell<Timestamp>,
@@ -103,33 +111,50 @@ impl Piles {
             Some(Resolution::Aborted) => return,
         };
         let condition = pile.dead.undecided.map(|versions| Condition::new(versions, &reader.own));
-        let owner = reader.own.first().copied().filter(|_| condition.as_ref().is_some_and(|it| it.has_own()));
+        let owner = reader.owner().filter(|_| condition.as_ref().is_some_and(|it| it.has_own()));
         let mut piles = self.known.borrow_mut();
         piles.retain(|it| it.key != key || it.owner.is_some() && it.owner != owner);
         // The transaction of the base may have rolled back some of these versions before its commit.
         let before = (pile.oldest, pile.newest.min(committed.previous()));
         let after = (pile.oldest.max(committed.next()), pile.newest);
+        self.make_room(&mut piles);
         for (oldest, newest) in [before, after].into_iter().filter(|(oldest, newest)| oldest <= newest) {
-            if piles.len() >= PILES_MAX {
-                // Polls meet the piles in the same order each time, so the oldest would be the one that they need next.
-                self.evictions.update(|count| count.wrapping_add(0x9e37_79b9_7f4a_7c15));
-                piles.swap_remove((self.evictions.get() >> u32::BITS) as usize % PILES_MAX);
-            }
-            let (key, state, condition) = (key.to_vec(), reader.moment.state, condition.clone());
-            piles.push(Known { key, oldest, newest, state, condition, owner });
+            let (place, state) = (place_of(&piles, key), reader.moment.state);
+            let (key, condition) = (key.to_vec(), condition.clone());
+            piles.insert(place, Known { key, oldest, newest, state, condition, owner, is_used: false });
         }
         self.newest.update(|newest| newest.max(pile.newest));
+    }
+
+    /// Piles have the memory of a layer of gaps.
+    fn make_room(&self, piles: &mut Vec<Known>) {
+        let mut bytes: usize = piles.iter().map(Known::bytes).sum();
+        while bytes > BYTES_MAX && piles.len() > KEPT_GAPS {
+            // Polls meet the piles in the same order each time, so the oldest would be the one that they need next.
+            self.evictions.update(|count| count.wrapping_add(0x9e37_79b9_7f4a_7c15));
+            let place = (self.evictions.get() >> u32::BITS) as usize % piles.len();
+            if !std::mem::take(&mut piles[place].is_used) {
+                bytes -= piles.remove(place).bytes();
+            }
+        }
     }
 
     /// The pile that has this version and serves the reader.
     pub fn find(&self, key: &[u8], version: Timestamp, reader: &Reader) -> Option<Pile> {
         let (mut piles, provisional) = (self.known.borrow_mut(), self.retention.provisional.borrow());
-        let mut found = piles.iter_mut().filter(|it| (it.oldest..=it.newest).contains(&version) && it.key == key);
-        found.find_map(|Known { oldest, newest, state, condition, .. }| {
-            (*state <= reader.moment.state && serves(condition, &reader.own, &provisional)).then(|| {
-                let dead = Dead { since: Timestamp::MIN, undecided: condition.as_ref().map(|it| it.versions) };
-                Pile { oldest: *oldest, newest: *newest, dead, versions: 0 }
+        let place = place_of(&piles, key);
+        piles[place..].iter_mut().take_while(|it| it.key == key).find_map(|known| {
+            let is_within = (known.oldest..=known.newest).contains(&version) && known.state <= reader.moment.state;
+            (is_within && serves(&mut known.condition, &reader.own, &provisional)).then(|| {
+                known.is_used = true;
+                let dead = Dead { since: Timestamp::MIN, undecided: known.condition.as_ref().map(|it| it.versions) };
+                Pile { oldest: known.oldest, newest: known.newest, dead, versions: 0 }
             })
         })
     }
+}
+
+/// Where the piles of a key begin.
+fn place_of(piles: &[Known], key: &[u8]) -> usize {
+    piles.partition_point(|known| known.key.as_slice() < key)
 }

@@ -4,12 +4,12 @@
 //! read from the memtable and cut out of the runs. If their tables were written (`trace`) and the memtable does not have all those keys,
 //! the runs are discarded.
 
-use super::gaps::{Gaps, KEPT_GAPS};
 use super::index_gaps::{Chain, Gap, Moment, Reader, set_bound};
 use super::margin::{Margins, bound_of};
 use super::piles::Pile;
 use super::progress::{Dead, Progress};
 use super::undecided::Condition;
+use super::{gaps::Gaps, layers::KEPT_GAPS};
 use super::{sources::is_beyond, trace::Trace, watches::ROWS_MAX};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::{
@@ -182,7 +182,7 @@ impl Runs {
             if gaps.note_met(start)
                 && let Some(margin) = margins.before(start)
             {
-                gaps.add(margin, &[]);
+                gaps.add(margin, None);
             }
         }
     }
@@ -306,7 +306,7 @@ impl Survey {
         let entries = runs.finished.iter().map(|run| run.entries).sum();
         let Some(first) = self.first_missed(&gaps.trace, active, starts, entries) else { return false };
         let missed = active.since(first).map(|written| written.key);
-        gaps.add_found(new.iter().map(|run| runs.gap_of(run, &self.reader)).chain(margin), missed, &self.reader);
+        gaps.add_found(new.iter().map(|run| runs.gap_of(run, &self.reader)).chain(margin), missed, self.reader.owner());
         runs.recorded = runs.finished.len();
         true
     }

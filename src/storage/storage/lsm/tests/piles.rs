@@ -59,23 +59,24 @@ fn a_flush_that_gives_a_row_its_commit_time_does_not_move_it_into_a_pile() {
     }
 }
 
+/// Scans of other tables record more piles than a tree can keep.
 #[test]
-fn a_few_piles_too_many_cost_a_few() {
+fn the_piles_of_a_polled_queue_outlast_those_that_no_scan_uses() {
     simulated(|env| async move {
         let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        for table in [1, 2] {
-            write_rows(&lsm, table, 0..65, Some(b"job"), 2);
+        (1..50).for_each(|table| write_rows(&lsm, table, 0..100, Some(b"job"), 2));
+        for version in 10..20 {
+            register(&lsm, &[version], Resolution::Open);
+            (1..50).for_each(|table| write_rows(&lsm, table, 0..100, Some(b"open"), version));
         }
-        for version in 10..60 {
-            spill(&lsm, 0..65, Some(b"job"), version);
-            write_rows(&lsm, 2, 0..65, Some(b"job"), version);
+        assert_eq!(cost(&lsm, 4, Direction::Forward).await, (100, 1000));
+        for table in 2..50 {
+            assert_eq!(cost(&lsm, 4, Direction::Forward).await, (100, 100), "before table {table}");
+            scan(&lsm, table, 4, Direction::Forward).await;
         }
-        let mut rounds = Vec::new();
-        for _ in 0..5 {
-            scan(&lsm, 2, 4, Direction::Forward).await;
-            rounds.push(cost(&lsm, 4, Direction::Forward).await.1);
-        }
-        assert!(rounds[0] == 65 * 50 && rounds[1..].iter().all(|steps| *steps < rounds[0] / 4), "{rounds:?}");
+        let before = lsm.statistics().skipped_entries;
+        scan(&lsm, 2, 4, Direction::Forward).await;
+        assert!(lsm.statistics().skipped_entries > before + 500, "the control: most of its piles were evicted");
         lsm.close().await.unwrap();
     });
 }

@@ -252,6 +252,23 @@ fn transactions_that_poll_in_turns_keep_their_gaps() {
     }
 }
 
+/// Together their copies of the gaps would exceed the memory of one layer.
+#[test]
+fn transactions_with_gaps_of_their_own_evict_none_of_the_others() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        write_rows(&lsm, 1, 0..8000, Some(b"job"), 2);
+        (0..8000).step_by(40).for_each(|row| write_rows(&lsm, 1, row + 1..row + 40, None, 3));
+        (10..20).for_each(|version| spill(&lsm, 40 * version..40 * version + 1, None, version));
+        assert!(cost(&lsm, 4, Direction::Forward).await.1 > 15_000, "the control");
+        for (round, own) in (0..3).flat_map(|round| (9..20).map(move |own| (round, own))) {
+            let (_, steps, _) = scan_as(&lsm, &[own], Direction::Forward).await;
+            assert!(steps <= 20, "{round}, {own}: {steps} steps");
+        }
+        lsm.close().await.unwrap();
+    });
+}
+
 /// The layers of a tree are bounded, and those of ended transactions make room.
 #[test]
 fn only_sixteen_open_transactions_have_gaps_of_their_own() {
