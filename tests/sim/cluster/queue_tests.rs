@@ -393,10 +393,10 @@ fn a_poll_that_finds_no_free_job_takes_one_step_for_each_updated_one() {
                 for (poll, expected) in
                     [(format!("DELETE FROM job WHERE id = ({next})"), "DELETE 0"), (next, "SELECT 0")]
                 {
-                    let first = queue.run(&poll).await.1;
                     let (result, steps) = queue.run(&poll).await;
-                    eprintln!("{first} {steps}");
-                    assert!(result == expected && (45..=STEPS_MAX).contains(&steps), "{poll}: {result}, {steps} steps");
+                    // The last row of a page may save its step, and a descending page may take three more on each tablet.
+                    let most = if direction == "ASC" { 90 } else { 90 + 3 * 6 };
+                    assert!(result == expected && (45..=most).contains(&steps), "{poll}: {result}, {steps} steps");
                 }
             }
             if !filter.is_empty() {
