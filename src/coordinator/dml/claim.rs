@@ -42,9 +42,8 @@ pub async fn run_claim(
         return Ok(None);
     };
     let run = Run { program, keyspace, arguments };
-    let candidates = Candidates::open(execution, &program.pages[0]);
+    let Some(candidates) = Candidates::open(execution, &program.pages[0]) else { return Ok(None) };
     for page in &program.pages {
-        let Some(candidates) = &candidates else { break };
         let Some((rows, is_partial)) = boxed(candidates.read(execution, page, &context)).await else { break };
         match run.offer_all(execution, &rows, candidates.snapshot.timestamp()).await? {
             Applied::Changed(returned) => return Ok(Some(changed_one(statement, returned))),

@@ -107,14 +107,11 @@ impl Rounds {
             if parent.followers.is_some() {
                 (self.limit, self.direct) = (BATCH_ROWS, None);
             }
+            while let Some(direct) = self.direct.as_mut().filter(|direct| direct.needs_page(self.read))
+                && direct.read(&self.gather, parent, core).await.is_some()
+            {}
             if let Some(mut direct) = self.direct.take() {
-                while self.read == direct.found.batch.rows && direct.found.is_partial {
-                    let entries = if direct.entries == 0 { direct.first } else { SHORT_ENTRIES_MAX };
-                    if direct.read(&self.gather, entries, parent, core).await.is_none() {
-                        break;
-                    }
-                }
-                if self.read < direct.found.batch.rows || !direct.found.is_partial {
+                if !direct.needs_page(self.read) {
                     let batch = self.hand_out(&mut direct, parent);
                     self.direct = Some(direct);
                     return batch;
@@ -232,8 +229,14 @@ impl Direct {
         Direct { pages: Pages::default(), first, entries: 0, found, held: budget.hold(0), recorded: 0 }
     }
 
-    /// Reads a longer page. After `None` the fragments must run.
-    async fn read(&mut self, gather: &Gather, entries: usize, parent: &Parent, core: &Core) -> Option<()> {
+    /// Whether more than so many rows may exist, and the last page has no more.
+    fn needs_page(&self, given: usize) -> bool {
+        given == self.found.batch.rows && self.found.is_partial
+    }
+
+    /// Reads the next page. After `None` the fragments must run.
+    async fn read(&mut self, gather: &Gather, parent: &Parent, core: &Core) -> Option<()> {
+        let entries = if self.entries == 0 { self.first } else { SHORT_ENTRIES_MAX };
         let is_cheap = scan::is_single_node(&core.shard) || scan::only_picks_columns(&gather.input);
         (parent.reads_directly && is_cheap && entries > self.entries).then_some(())?;
         let context = &parent.fragment_context;

@@ -9,8 +9,7 @@ use super::margin::{Margins, bound_of};
 use super::piles::Pile;
 use super::progress::{Dead, Progress};
 use super::undecided::Condition;
-use super::{gaps::Gaps, layers::KEPT_GAPS};
-use super::{sources::is_beyond, trace::Trace, watches::ROWS_MAX};
+use super::{gaps::Gaps, layers::KEPT_GAPS, sources::is_beyond, trace::Trace, watches::ROWS_MAX};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::{
     arena::Mark, head::head_of, memtable::Memtable, retention::View, spare::Spare, version::Snapshot,
