@@ -35,6 +35,7 @@ use crate::{
         },
         expr::Expr,
         plan::{Gather, Node, Targets, first_rows::repeatable_scan},
+        routing::Target,
     },
 };
 use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
@@ -67,6 +68,7 @@ struct Direct {
     /// The entries of the last page, and its rows.
     entries: usize,
     found: Found,
+    targets: Vec<Target>,
     held: Held,
     /// The limit that the transaction has recorded.
     recorded: usize,
@@ -114,7 +116,7 @@ impl Rounds {
                 if !direct.needs_page(self.read) {
                     let batch = self.hand_out(&mut direct, parent);
                     self.direct = Some(direct);
-                    return batch;
+                    return Ok(batch);
                 }
                 self.remember(&direct.found.batch);
                 let mut limits = std::iter::successors(Some(direct.first), |limit| Some(limit * GROWTH));
@@ -149,20 +151,18 @@ impl Rounds {
     }
 
     /// The next rows of a page. At first they keep to the limit, because the transaction depends on all that it is given.
-    fn hand_out(&mut self, direct: &mut Direct, parent: &Parent) -> Result<Option<Batch>> {
+    fn hand_out(&mut self, direct: &mut Direct, parent: &Parent) -> Option<Batch> {
         if self.read == self.limit {
             self.limit = direct.found.batch.rows.max(self.limit * GROWTH);
         }
         if let Some(recorder) = parent.recorder.as_ref().filter(|recorder| recorder.is_recording())
             && std::mem::replace(&mut direct.recorded, self.limit) < self.limit
         {
-            let context = &parent.fragment_context;
-            let read = reread(&self.fragment(), &parent.view, context);
-            let targets = targets_of(&self.gather, &context.session.catalog, context)?;
-            targets.iter().for_each(|target| recorder.add(target.tablet, read.clone()));
+            let read = reread(&self.fragment(), &parent.view, &parent.fragment_context);
+            direct.targets.iter().for_each(|target| recorder.add(target.tablet, read.clone()));
         }
         let first = std::mem::replace(&mut self.read, direct.found.batch.rows.min(self.limit));
-        Ok((first < self.read).then(|| direct.found.batch.slice(first, self.read - first)))
+        (first < self.read).then(|| direct.found.batch.slice(first, self.read - first))
     }
 
     /// Later rounds must not give these rows again.
@@ -226,7 +226,15 @@ impl Rounds {
 impl Direct {
     fn new(first: usize, budget: &Budget) -> Direct {
         let found = Found { batch: Batch::default(), is_partial: true };
-        Direct { pages: Pages::default(), first, entries: 0, found, held: budget.hold(0), recorded: 0 }
+        Direct {
+            pages: Pages::default(),
+            first,
+            entries: 0,
+            found,
+            targets: Vec::new(),
+            held: budget.hold(0),
+            recorded: 0,
+        }
     }
 
     /// Whether more than so many rows may exist, and the last page has no more.
@@ -243,7 +251,7 @@ impl Direct {
         let extent = Extent::of_first(gather, (entries, &self.pages), context)?;
         let targets = targets_of(gather, &context.session.catalog, context).ok()?;
         self.found = boxed(scan::read(&core.shard, (&gather.input, &targets), extent, (context, parent.view))).await?;
-        self.entries = entries;
+        (self.entries, self.targets) = (entries, targets);
         self.held.change(self.pages.bytes() + self.found.batch.bytes());
         Some(())
     }

@@ -205,8 +205,11 @@ impl Gaps {
     fn cut(&self, key: &[u8], undecided: &Option<Undecided>) {
         self.writes.update(|writes| writes + 1);
         if self.writes.get().is_multiple_of(WRITES_MIN / 2) {
-            self.layers.borrow_mut().all().for_each(forget_unscanned);
-            self.retain(|_| true);
+            let mut has_forgotten = false;
+            self.layers.borrow_mut().all().for_each(|layer| has_forgotten |= forget_unscanned(layer));
+            if has_forgotten {
+                self.retain(|_| true);
+            }
         }
         // The last write before a join extends its gap, so that the later ones of a large statement find their version there.
         let (may_split, mut has_condition) = (self.conditions.get() + 1 < CONDITIONS_MAX, false);
@@ -355,8 +358,8 @@ impl Gaps {
     }
 }
 
-/// Forgets the gaps that cost the writes more than they would save the next scan.
-fn forget_unscanned(layer: &mut Layer) {
+/// Forgets the gaps that cost the writes more than they would save the next scan. Tells whether there were any.
+fn forget_unscanned(layer: &mut Layer) -> bool {
     let mut sums = BTreeMap::<u64, (u64, u64)>::new();
     for (name, index) in layer.indexes.iter().filter(|(_, index)| index.writes > 0) {
         let (writes, entries) = sums.entry(without_partition(*name)).or_default();
@@ -367,6 +370,7 @@ fn forget_unscanned(layer: &mut Layer) {
         writes >= WRITES_MAX || writes >= WRITES_MIN && entries <= FORGOTTEN_ENTRIES
     });
     layer.indexes.retain(|name, index| index.writes == 0 || !sums.contains_key(&without_partition(*name)));
+    !sums.is_empty()
 }
 
 #[cfg(test)]

@@ -113,7 +113,8 @@ impl Piles {
         let condition = pile.dead.undecided.map(|versions| Condition::new(versions, &reader.own));
         let owner = reader.owner().filter(|_| condition.as_ref().is_some_and(|it| it.has_own()));
         let mut piles = self.known.borrow_mut();
-        piles.retain(|it| it.key != key || it.owner.is_some() && it.owner != owner);
+        let of_key = place_of(&piles, key)..piles.partition_point(|known| known.key.as_slice() <= key);
+        piles.extract_if(of_key, |it| it.owner.is_none() || it.owner == owner).for_each(drop);
         // The transaction of the base may have rolled back some of these versions before its commit.
         let before = (pile.oldest, pile.newest.min(committed.previous()));
         let after = (pile.oldest.max(committed.next()), pile.newest);
