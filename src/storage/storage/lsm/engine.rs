@@ -212,9 +212,10 @@ impl Engine {
             if provisional.get(at).is_some() {
                 active.note_provisional(at);
             }
-            let undecided = self.cleanup.gaps.note_batch(at);
+            let (undecided, row_lists) = (self.cleanup.gaps.note_batch(at), self.cleanup.gaps.row_lists.wanting(at));
             let counted = writes.into_iter().inspect(|&(key, value)| {
                 self.cleanup.gaps.note_write(key, &undecided);
+                row_lists.inspect(|lists| lists.note_write(key, at, value.is_some()));
                 if value.is_none() {
                     self.cleanup.note_delete(key);
                 }

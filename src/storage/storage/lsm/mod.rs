@@ -359,8 +359,14 @@ impl Lsm {
 
     /// Walks a range of user keys. Split rows need a [`Joiner`].
     pub fn cursor(&self, view: View, range: Range, direction: Direction) -> Cursor {
+        self.cursor_for((view, false), range, direction)
+    }
+
+    /// The same for a view, and whether its transaction may scan again at this snapshot. The tree then remembers where the first rows are.
+    #[inline]
+    pub fn cursor_for(&self, reader: (View, bool), range: Range, direction: Direction) -> Cursor {
         let engine = self.engine();
-        Cursor::new(engine, view, range, direction, engine.options.read_ahead_bytes)
+        Cursor::new(engine, reader, range, direction, engine.options.read_ahead_bytes)
     }
 
     /// Walks over the newest versions from a key on, deleted ones too. Keys that were not written after `since` may be missing.

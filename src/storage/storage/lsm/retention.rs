@@ -45,8 +45,8 @@ pub struct Provisional {
     map: BTreeMap<Timestamp, Resolution>,
     /// Counts the commits and rollbacks.
     decisions: u64,
-    /// The oldest and the newest version of each of the last ones, with its kind. The latest is the first.
-    decided: VecDeque<(Timestamp, Timestamp, Decided)>,
+    /// The oldest and the newest version of each of the last ones, with its commit time. The latest is the first.
+    decided: VecDeque<(Timestamp, Timestamp, Option<Timestamp>)>,
 }
 
 impl Provisional {
@@ -62,8 +62,8 @@ impl Provisional {
             && let Some((oldest, newest)) = versions.iter().min().zip(versions.iter().max())
         {
             self.decided.truncate(DECISIONS_MAX - 1);
-            let kind = if resolution == Resolution::Aborted { Decided::Rollback } else { Decided::Commit };
-            self.decided.push_front((*oldest, *newest, kind));
+            let committed = if let Resolution::Committed(at) = resolution { Some(at) } else { None };
+            self.decided.push_front((*oldest, *newest, committed));
             self.decisions += 1;
         }
     }
@@ -81,7 +81,18 @@ impl Provisional {
             return Decided::Commit;
         }
         let within = self.decided.iter().take(later).filter(|it| it.0 <= *versions.end() && *versions.start() <= it.1);
-        within.map(|(.., kind)| *kind).max().unwrap_or(Decided::Nothing)
+        within.map(|(.., at)| at.map_or(Decided::Rollback, |_| Decided::Commit)).max().unwrap_or(Decided::Nothing)
+    }
+
+    /// Whether a decision after that of this number may be a commit that the snapshot sees.
+    pub fn may_have_committed_by(&self, snapshot: Timestamp, after: u64) -> bool {
+        let later = (self.decisions - after) as usize;
+        later > self.decided.len() || self.decided.iter().take(later).any(|it| it.2.is_some_and(|at| at <= snapshot))
+    }
+
+    /// No provisional version is newer.
+    pub fn newest(&self) -> Timestamp {
+        self.map.last_key_value().map_or(Timestamp::MIN, |(at, _)| *at)
     }
 
     /// Forgets a version that `Lsm::provisionals` no longer lists.
@@ -203,6 +214,18 @@ impl View {
             }
             Some(Resolution::Aborted) => None,
         }
+    }
+
+    /// Whether it sees a version, or will if that commits early enough.
+    pub fn may_see(&self, version: Timestamp) -> bool {
+        version <= self.snapshot || self.own.binary_search(&version).is_ok()
+    }
+
+    /// The times around a version at which it sees none, if that version is after its snapshot and not its own.
+    pub fn unseen_around(&self, version: Timestamp) -> Option<RangeInclusive<Timestamp>> {
+        let next = self.own.binary_search(&version).err().filter(|_| version > self.snapshot)?;
+        let before = self.own[..next].last().map_or(self.snapshot, |own| self.snapshot.max(*own));
+        Some(before.next()..=self.own.get(next).map_or(Timestamp::MAX, |own| own.previous()))
     }
 
     /// Searches one key for a version after `current` that it sees, and mostly finds the newest. `find` gives the key's first version at

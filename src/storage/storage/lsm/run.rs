@@ -180,6 +180,9 @@ impl RunCursor {
 
     /// Like [`RunCursor::seek`] for a bound that lies ahead, which is often in the current block.
     pub fn skip_to(&mut self, bound: &[u8], at: Timestamp) -> Result<()> {
+        // A stamped version is stored with an older timestamp, at which the seek would stay. Its key has no other.
+        let is_stamped = self.forward && self.stage == Stage::Entry && self.stamp.is_some() && self.key() == bound;
+        let at = if is_stamped { Timestamp::MIN } else { at };
         let target = Some((bound, at));
         if self.stage == Stage::Entry {
             let found = if self.forward { self.data.seek(bound, at) } else { self.data.seek_before(target) };

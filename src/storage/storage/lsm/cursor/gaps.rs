@@ -7,7 +7,7 @@
 use super::index_gaps::{Chain, Gap, IndexGaps, Reader};
 use super::layers::{BYTES_MAX, Layer, Layers};
 use super::undecided::{Undecided, holds};
-use super::{piles::Piles, trace::Trace};
+use super::{piles::Piles, row_lists::RowLists, trace::Trace};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::manifest::edit::TableMeta;
@@ -53,6 +53,7 @@ pub struct Gaps {
     conditions: Cell<usize>,
     pub trace: Trace,
     pub piles: Piles,
+    pub row_lists: RowLists,
     retention: Rc<Retention>,
     idle_scans: Cell<u32>,
     /// The writes that have passed the filter.
@@ -60,13 +61,14 @@ pub struct Gaps {
 }
 
 #[inline]
-fn bit_of(index: u64) -> u64 {
+pub fn bit_of(index: u64) -> u64 {
     1 << (index.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 58)
 }
 
 impl Gaps {
     pub fn new(retention: Rc<Retention>) -> Gaps {
-        Gaps { piles: Piles::new(retention.clone()), retention, ..Gaps::default() }
+        let (piles, row_lists) = (Piles::new(retention.clone()), RowLists::new(retention.clone()));
+        Gaps { piles, row_lists, retention, ..Gaps::default() }
     }
 
     /// Whether no index has gaps.
@@ -85,9 +87,7 @@ impl Gaps {
         let shared = &self.layers.borrow().shared;
         shared.indexes.get(&index).is_some_and(|own| {
             own.gaps.len() >= CROWDED_GAPS
-                || shared.bytes > BYTES_MAX / 2
-                    && own.gaps.iter().map(Gap::bytes).sum::<usize>() >= CROWDED_BYTES
-                    && shared.gaps().map(Gap::bytes).sum::<usize>() > BYTES_MAX / 2
+                || shared.bytes > BYTES_MAX / 2 && own.bytes() >= CROWDED_BYTES && shared.count_bytes() > BYTES_MAX / 2
         })
     }
 
@@ -103,6 +103,7 @@ impl Gaps {
             gap.is_met = gap.is_met && gap.since.snapshot > horizon_of(&gap.start);
             !gone.has(&gap.start)
         });
+        self.row_lists.forget_ended();
     }
 
     /// The next state gains versions that bypass the active memtable. They lie between the keys of `span`, and `touches`
@@ -124,6 +125,7 @@ impl Gaps {
             true
         });
         self.piles.note_versions(version.unwrap_or(Timestamp::MIN));
+        self.row_lists.note_load(version, touches);
     }
 
     fn undecided(&self, version: Timestamp) -> Option<Undecided> {
@@ -131,10 +133,12 @@ impl Gaps {
         (provisional.get(version) == Some(Resolution::Open)).then(|| Undecided::of(version, false, &provisional))
     }
 
-    /// Forgets the gaps that a decision may have given rows, and shows each to `lost`. The piles and layers that it has ended go too.
+    /// Forgets the gaps that a decision may have given rows, and shows each to `lost`. The piles, layers and row lists that it has
+    /// ended go too.
     pub fn forget_decided(&self, lost: impl Fn(&Gap)) {
         let provisional = self.retention.provisional.borrow();
         self.piles.forget_decided();
+        self.row_lists.forget_ended();
         self.layers.borrow_mut().forget_decided(&provisional);
         self.retain(|gap| {
             let holds = holds(&mut gap.condition, &provisional);

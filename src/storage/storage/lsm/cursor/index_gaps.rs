@@ -152,6 +152,10 @@ pub struct IndexGaps {
 }
 
 impl IndexGaps {
+    pub fn bytes(&self) -> usize {
+        self.gaps.iter().map(Gap::bytes).sum()
+    }
+
     pub fn find(&self, key: &[u8]) -> Option<usize> {
         // A queue is mostly written behind all its gaps.
         let (_, earlier) = self.gaps.split_last().filter(|(last, _)| key < last.end.as_slice())?;

@@ -30,6 +30,10 @@ impl Layer {
         self.indexes.values().flat_map(|index| &index.gaps)
     }
 
+    pub fn count_bytes(&self) -> usize {
+        self.indexes.values().map(IndexGaps::bytes).sum()
+    }
+
     fn add(&mut self, name: u64, gap: Gap) {
         // It may also divide another in two.
         let most = 2 * gap.bytes();
@@ -67,7 +71,7 @@ impl Layer {
             index.gaps.shrink_to(2 * index.gaps.len());
             !index.gaps.is_empty()
         });
-        self.bytes = self.gaps().map(Gap::bytes).sum();
+        self.bytes = self.count_bytes();
     }
 }
 
@@ -118,7 +122,7 @@ impl Layers {
         let lacking = self.own.iter_mut().find(|(other, layer)| *other == owner && !layer.indexes.contains_key(&name));
         if let Some((_, layer)) = lacking {
             let copy = self.shared.indexes.get(&name).cloned().unwrap_or_default();
-            layer.bytes += copy.gaps.iter().map(Gap::bytes).sum::<usize>();
+            layer.bytes += copy.bytes();
             layer.indexes.insert(name, copy);
         }
     }

@@ -1,7 +1,7 @@
 //! Finds the gaps that the next poll of a queue would meet, in the background. `watches` says where and when.
 
 use super::watches::{Lookahead, ROWS_MAX};
-use super::{Cursor, Direction, Step, gaps::index_at, key_of};
+use super::{Cursor, Direction, Step, gaps::index_at, sources::key_of};
 use crate::base::{boxed::boxed, time::Timestamp};
 use crate::error::Result;
 use crate::storage::lsm::{cleanup::REST_FACTOR, engine::Engine, retention::View};
@@ -31,24 +31,25 @@ pub async fn look_ahead_when_due(engine: &Engine) {
     }
 }
 
-/// It reads the newest versions, so it needs no snapshot. The cursor records the gaps when it is dropped.
-async fn look_ahead(engine: &Engine, Lookahead { range, direction, rows, deleted }: Lookahead) -> Result<()> {
+/// The cursor records the gaps and the row list when it is dropped. It holds no snapshot: a list below the horizon is never used.
+async fn look_ahead(engine: &Engine, Lookahead { range, direction, rows, deleted, view }: Lookahead) -> Result<()> {
     let forward = direction == Direction::Forward;
     let origin = key_of(if forward { &range.0 } else { &range.1 }).unwrap_or_default();
     // Scans at random places fill an index with gaps, and gain nothing from a lookahead.
-    if deleted.is_none() && engine.cleanup.gaps.is_crowded(index_at(origin, forward)) {
+    if deleted.is_none() && view.is_none() && engine.cleanup.gaps.is_crowded(index_at(origin, forward)) {
         return Ok(());
     }
     let is_past_deleted = |key: &[u8]| deleted.as_deref().is_none_or(|it| if forward { it < key } else { key < it });
-    let (mut cursor, mut loads) = (Cursor::new(engine, View::at(Timestamp::MAX), range, direction, 0), 0);
+    let (is_repeated, view) = (view.is_some(), view.unwrap_or_else(|| View::at(Timestamp::MAX)));
+    let (mut cursor, mut loads) = (Cursor::new(engine, (view, is_repeated), range, direction, 0), 0);
     let last_decision = || engine.options.retention.provisional.borrow().last_decision();
     let began_after = last_decision();
-    while cursor.progress.found < ROWS_MAX && cursor.progress.skipped < STEPS_MAX && loads < LOADS_MAX {
-        cursor.pause_at = cursor.progress.skipped + SLICE_STEPS;
+    while cursor.scan.progress.found < ROWS_MAX && cursor.scan.progress.skipped < STEPS_MAX && loads < LOADS_MAX {
+        cursor.scan.pause_at = cursor.scan.progress.skipped + SLICE_STEPS;
         match cursor.try_next()? {
             Step::End => break,
-            Step::Entry if cursor.progress.found >= rows && is_past_deleted(cursor.key()) => break,
-            Step::Load if !cursor.must_pause() => {
+            Step::Entry if cursor.scan.progress.found >= rows && is_past_deleted(cursor.key()) => break,
+            Step::Load if !cursor.scan.must_pause() => {
                 cursor.load().await?;
                 loads += 1;
             }
@@ -56,8 +57,8 @@ async fn look_ahead(engine: &Engine, Lookahead { range, direction, rows, deleted
         }
     }
     // The rows under undecided tombstones are in no gap, so no lost gap would tell of their commit.
-    if cursor.progress.has_undecided {
-        engine.cleanup.watches.note_undecided(&cursor.scan());
+    if cursor.scan.progress.has_undecided {
+        engine.cleanup.watches.note_undecided(&cursor.scan.scan());
         if last_decision() > began_after {
             engine.cleanup.watches.note_decision();
         }

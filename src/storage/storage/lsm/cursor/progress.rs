@@ -15,10 +15,11 @@ const SPARSE_SCAN_ROWS: u64 = 1024;
 /// How far a cursor has come.
 #[derive(Clone, Copy, Default)]
 pub struct Progress {
-    /// Old versions, aborted ones, tombstones and undecided versions passed.
+    /// The steps over entries that give no row: old, aborted, undecided and newer versions, and tombstones.
     pub skipped: u64,
-    /// The undecided ones among them, which no cleanup can remove.
+    /// Those over undecided versions, and over versions that are too new for the view. No cleanup can remove these.
     pub undecided: u64,
+    pub newer: u64,
     /// Entries given.
     pub found: u64,
     /// The estimated entries of the gaps that were passed.
@@ -74,7 +75,7 @@ impl Progress {
                 dead(None, undecided)
             }
             Some(Resolution::Committed(_)) | None if seen.is_none() => {
-                self.has_passed_newer = true;
+                (self.newer, self.has_passed_newer) = (self.newer + 1, true);
                 None
             }
             Some(Resolution::Aborted | Resolution::Committed(_)) | None => dead(seen, None),

@@ -32,7 +32,7 @@ impl<'a> Report<'a> {
         if is_poll && (progress.is_short() || recorded.is_discarded) {
             cleanup.watches.note_poll(&scan(), &recorded);
         }
-        let mut dead = progress.skipped - progress.undecided + progress.jumps;
+        let mut dead = progress.skipped - progress.undecided - progress.newer + progress.jumps;
         // Gaps free no space, and without writes only a cleanup does.
         if progress.saved > 0 && !progress.has_undecided && cleanup.gaps.count_scan() {
             dead += progress.saved.min(u32::MAX.into());

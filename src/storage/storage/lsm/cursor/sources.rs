@@ -14,6 +14,21 @@ use std::{ops::Bound, rc::Rc};
 /// A range of user keys.
 pub type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
+/// Which way a cursor walks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    Forward,
+    Backward,
+}
+
+#[inline]
+pub fn key_of(bound: &Bound<Vec<u8>>) -> Option<&[u8]> {
+    match bound {
+        Bound::Included(key) | Bound::Excluded(key) => Some(key),
+        Bound::Unbounded => None,
+    }
+}
+
 fn is_empty((start, end): &Range) -> bool {
     match (start, end) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,

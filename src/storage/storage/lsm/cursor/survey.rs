@@ -502,7 +502,7 @@ impl Survey {
 
     /// Where the writes begin that the cursor may have missed in the tables of `starts`. `None` if the memtable does not have them
     /// all, or if they are too many for runs with so many entries.
-    fn first_missed<'a>(
+    pub fn first_missed<'a>(
         &self,
         trace: &Trace,
         active: &Memtable,

@@ -10,7 +10,11 @@ use super::index_gaps::{Gap, set_bound};
 use super::{Direction, Range, survey::Recorded};
 use crate::base::key::prefix_end;
 use crate::env::signal::Signal;
-use crate::storage::lsm::head::{head_of, long_head_of};
+use crate::storage::lsm::{
+    cleanup::KEY_MAX,
+    head::{head_of, long_head_of},
+    retention::View,
+};
 use std::{cell::RefCell, collections::VecDeque, ops::Bound};
 
 /// The least active range of the older half makes room for a new one: most scans of small tables are no polls.
@@ -41,6 +45,8 @@ pub(super) struct Lookahead {
     /// It may end once it has read so many rows, and has passed the farthest key that was deleted.
     pub rows: u64,
     pub deleted: Option<Vec<u8>>,
+    /// That of a transaction whose row list it extends. Otherwise it reads the newest versions.
+    pub view: Option<View>,
 }
 
 /// The strongest sign so far that a range holds a queue.
@@ -116,7 +122,7 @@ impl Watch {
             ((Bound::Included(prefix.to_vec()), Bound::Excluded(near)), Direction::Backward)
         };
         let rows = if self.wants_more { ROWS_MAX } else { self.rows.max(1) };
-        Lookahead { range, direction, rows, deleted: (self.deletes > 0).then(|| self.deleted.clone()) }
+        Lookahead { range, direction, rows, deleted: (self.deletes > 0).then(|| self.deleted.clone()), view: None }
     }
 }
 
@@ -125,10 +131,19 @@ impl Watch {
 pub struct Watches {
     /// The last is the one that was polled last.
     watches: RefCell<VecDeque<Watch>>,
+    /// The lookaheads that extend row lists.
+    extensions: RefCell<VecDeque<Lookahead>>,
     wanted: Signal,
 }
 
-impl Scan<'_> {
+impl<'a> Scan<'a> {
+    /// A key is `None` where the range has no bound.
+    pub fn of((origin, reached): (Option<&'a [u8]>, Option<&'a [u8]>), direction: Direction, rows: u64) -> Scan<'a> {
+        let (first, last): (&[u8], &[u8]) =
+            if direction == Direction::Forward { (&[], KEY_MAX) } else { (KEY_MAX, &[]) };
+        Scan { origin: origin.unwrap_or(first), reached: reached.unwrap_or(last), direction, rows }
+    }
+
     fn forward(&self) -> bool {
         self.direction == Direction::Forward
     }
@@ -186,6 +201,14 @@ impl Watches {
             watch.wants_more = true;
             self.wanted.set();
         }
+    }
+
+    /// A poll has read on beyond the row list of its transaction, as the next ones probably will.
+    pub(super) fn extend_list(&self, view: View, range: Range, direction: Direction) {
+        let mut extensions = self.extensions.borrow_mut();
+        extensions.truncate(WATCHES_MAX - 1);
+        extensions.push_front(Lookahead { range, direction, rows: ROWS_MAX, deleted: None, view: Some(view) });
+        self.wanted.set();
     }
 
     /// The watched range grows to where a lookahead has come. If that has read all its rows, the range ends there.
@@ -253,7 +276,9 @@ impl Watches {
     fn take_due(&self) -> Option<Lookahead> {
         let mut watches = self.watches.borrow_mut();
         watches.retain(|watch| watch.lookaheads < LOOKAHEADS_MAX);
-        let watch = watches.iter_mut().find(|watch| watch.wants_more || watch.deletes >= DELETES_MIN)?;
+        let Some(watch) = watches.iter_mut().find(|watch| watch.wants_more || watch.deletes >= DELETES_MIN) else {
+            return self.extensions.borrow_mut().pop_front();
+        };
         let lookahead = watch.lookahead();
         (watch.deletes, watch.wants_more, watch.lookaheads) = (0, false, watch.lookaheads + 1);
         Some(lookahead)

@@ -1,4 +1,4 @@
-//! Scans that use gaps and piles give the rows of a model, beside writes, open transactions, loads and compactions.
+//! Scans that use gaps, piles and row lists give the rows of a model, beside writes, open transactions, loads and compactions.
 
 use super::gaps::{DIRECTIONS, index_of};
 use super::{Random, bulk_of, open, row_key, simulated, tiny};
@@ -28,6 +28,10 @@ struct Model {
     abandoned: Option<Cursor>,
     /// Suspended scans, with the values that they still owe.
     scans: Vec<(Cursor, VecDeque<Vec<u8>>)>,
+    /// When each row was last written.
+    last_commits: BTreeMap<u64, u64>,
+    /// A snapshot at which scans repeat for a while, with its rows.
+    repeated: Option<(u64, Rows)>,
     /// The control: writes go to the memtable without cutting gaps.
     keeps_gaps: bool,
 }
@@ -72,10 +76,12 @@ impl Model {
 
     fn commit(&mut self, writes: Rows) {
         let mut rows = self.states[0].1.clone();
+        self.last_commits.extend(writes.keys().map(|row| (*row, self.now)));
         rows.extend(writes);
         self.states.push_front((self.now, rows));
         self.states.truncate(12);
-        self.lsm.engine().options.retention.horizon.set(Timestamp(self.states.back().unwrap().0));
+        let oldest = self.states.back().into_iter().chain(&self.repeated).map(|(at, _)| *at).min().unwrap();
+        self.lsm.engine().options.retention.horizon.set(Timestamp(oldest));
     }
 
     /// Commits a transaction, or rolls it back, perhaps only to a savepoint.
@@ -135,20 +141,35 @@ impl Model {
         }
     }
 
+    /// The newest snapshot and its rows, or the one at which scans repeat.
+    fn snapshot(&mut self, repeats: bool) -> (u64, Rows) {
+        if self.random.one_in(40) || self.repeated.is_none() {
+            self.repeated = Some((self.now, self.states[0].1.clone()));
+        }
+        self.repeated.clone().filter(|_| repeats).unwrap_or_else(|| (self.now, self.states[0].1.clone()))
+    }
+
     /// A scan of an open transaction, whose statement may have begun before its last writes. It must notice those of the other.
     async fn scan_in_transaction(&mut self) -> bool {
-        let number = self.random.below(2) as usize;
+        let (number, repeats) = (self.random.below(2) as usize, self.random.one_in(2));
+        let (at, rows) = self.snapshot(repeats);
+        // A write to a row that has changed since the snapshot would have failed.
+        let has_conflict = |row: &u64| self.last_commits.get(row) > Some(&at);
+        if self.open[number].iter().flat_map(|(_, writes)| writes.keys()).any(has_conflict) {
+            return true;
+        }
         let (versions, older) = (&self.open[number], self.random.below(12).saturating_sub(6) as usize);
         let (own, writes): (Vec<_>, Vec<_>) = versions[..versions.len().saturating_sub(older)].iter().cloned().unzip();
-        let rows = self.states[0].1.clone().into_iter().chain(writes.into_iter().flatten()).collect();
-        let range = self.begin_scan_of(View { snapshot: Timestamp(self.now), own: own.into() }, &rows);
+        let rows = rows.into_iter().chain(writes.into_iter().flatten()).collect();
+        let range = self.begin_scan_of(View { snapshot: Timestamp(at), own: own.into() }, &rows);
         let (mut cursor, owed) = self.scans.pop().unwrap();
         let mut found = Vec::new();
         while cursor.next().await.unwrap() {
             found.push(cursor.value().to_vec());
         }
-        let has_noticed =
-            cursor.has_passed_newer() || !self.locked(Some(number)).any(|row| range.contains(&self.key(row)));
+        let newer = self.last_commits.iter().filter(|(_, last)| **last > at).map(|(row, _)| *row);
+        let is_within = |row| range.contains(&self.key(row));
+        let has_noticed = cursor.has_passed_newer() || !self.locked(Some(number)).chain(newer).any(is_within);
         self.abandoned = self.random.one_in(4).then_some(cursor);
         has_noticed && owed == found
     }
@@ -174,7 +195,7 @@ impl Model {
     /// A scan of an old or the newest snapshot.
     fn begin_scan(&mut self) {
         let age = if self.random.one_in(3) { self.random.below(self.states.len() as u64) } else { 0 };
-        let (at, rows) = self.states[age as usize].clone();
+        let (at, rows) = if self.random.one_in(3) { self.snapshot(true) } else { self.states[age as usize].clone() };
         self.begin_scan_of(View::at(Timestamp(at)), &rows);
     }
 
@@ -195,7 +216,8 @@ impl Model {
         if direction == Direction::Backward {
             owed.reverse();
         }
-        self.scans.push((self.lsm.cursor(view, range.clone(), direction), owed.into()));
+        let repeats = self.repeated.as_ref().is_some_and(|(at, _)| Timestamp(*at) == view.snapshot);
+        self.scans.push((self.lsm.cursor_for((view, repeats), range.clone(), direction), owed.into()));
         range
     }
 
@@ -250,9 +272,21 @@ async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
     // With many keys, scans become long ones.
     let (keys, states) = (if seed.is_multiple_of(8) { 600 } else { 100 }, VecDeque::from([(1, Rows::new())]));
     let (padding, is_long) = (if seed > 100 { 4000 } else { 0 }, !(9..=100).contains(&seed));
-    let (open, abandoned, scans) = Default::default();
-    let mut model =
-        Model { lsm, random: Random(seed), keys, padding, now: 2, states, open, abandoned, scans, keeps_gaps };
+    let (open, abandoned, scans, last_commits, repeated) = Default::default();
+    let mut model = Model {
+        lsm,
+        random: Random(seed),
+        keys,
+        padding,
+        now: 2,
+        states,
+        open,
+        abandoned,
+        scans,
+        last_commits,
+        repeated,
+        keeps_gaps,
+    };
     // Margins need keys that have no entry at all.
     let rows =
         (0..keys).filter(|row| is_long || row % 20 == 9).map(|row| (row, Some(row.to_string().into_bytes()))).collect();

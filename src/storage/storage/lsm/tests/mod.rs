@@ -17,6 +17,7 @@ mod memory;
 mod model;
 mod newest_many;
 mod piles;
+mod row_lists;
 mod sample;
 mod seek;
 pub(crate) mod segments;

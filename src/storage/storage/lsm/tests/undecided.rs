@@ -18,7 +18,7 @@ pub fn spill(lsm: &Lsm, rows: impl Iterator<Item = u64>, value: Option<&[u8]>, v
     rows.for_each(|row| write_rows(lsm, 1, row..row + 1, value, version));
 }
 
-async fn load(env: &Env, lsm: &Lsm, rows: impl Iterator<Item = u64>, version: u64, as_sstables: bool) {
+pub async fn load(env: &Env, lsm: &Lsm, rows: impl Iterator<Item = u64>, version: u64, as_sstables: bool) {
     register(lsm, &[version], Resolution::Open);
     let bulk = bulk_of(env, rows.map(|row| (row_key(1, row), Some(&b"job"[..]))), version).await;
     if as_sstables {

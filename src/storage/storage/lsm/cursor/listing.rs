@@ -1,0 +1,198 @@
+//! One cursor's use of `row_lists`: it follows the list that its transaction has left, and records the next.
+//!
+//! It steps as long as it meets only rows, because a seek costs more. From the first other entry on, it seeks.
+
+use super::{
+    gaps::Gaps,
+    index_gaps::set_bound,
+    margin::bound_of,
+    progress::Progress,
+    row_lists::{RowList, Rows},
+    watches::ROWS_MAX,
+};
+use crate::base::{key::successor, time::Timestamp};
+use crate::storage::lsm::{
+    head::storage_of,
+    memtable::Entry,
+    retention::{Provisional, View},
+};
+use std::{cell::Cell, ops::Bound, rc::Rc};
+
+/// A list that a scan extends keeps its other rows up to this length.
+const LISTED_ROWS_MAX: usize = 2 * ROWS_MAX as usize;
+/// A scan that has passed so many newer versions needs its list.
+const MANY_NEWER: u64 = 16;
+
+/// See the module.
+pub struct Listing {
+    known: Option<Rc<RowList>>,
+    /// The reader's last version, if the view of the known list lacks it. It may lie on any listed key.
+    own: Timestamp,
+    /// The range of the known list may have versions that the view does not see.
+    has_newer: bool,
+    /// The cursor has used the known list.
+    is_following: bool,
+    /// The cursor stands on the last row that it has recorded.
+    is_on_row: bool,
+    /// The cursor may have passed rows that it has not recorded.
+    is_closed: bool,
+    forward: bool,
+    target: Vec<u8>,
+    /// Its range is that of the cursor, until [`Listing::finish`].
+    found: RowList,
+}
+
+impl Listing {
+    /// `None` unless the range lies in one storage.
+    #[inline(never)]
+    pub fn open(
+        gaps: &Gaps,
+        (view, provisional): (&View, &Provisional),
+        (low, high): &(Bound<Vec<u8>>, Bound<Vec<u8>>),
+        forward: bool,
+    ) -> Option<Box<Listing>> {
+        let range = bound_of(low, true)?.into_owned()..bound_of(high, false)?.into_owned();
+        if range.is_empty() || storage_of(&range.start) != storage_of(&range.end) || view.snapshot == Timestamp::MAX {
+            return None;
+        }
+        let known = gaps.row_lists.find(view, if forward { &range.start } else { &range.end });
+        let has_more_own = known.as_ref().is_some_and(|known| known.view.own.len() < view.own.len());
+        let own = view.own.last().copied().filter(|_| has_more_own).unwrap_or(Timestamp::MIN);
+        let has_newer = known.as_ref().is_some_and(|known| {
+            known.unchanged_until.is_none_or(|write| gaps.trace.may_be_written(&range.start, write))
+        });
+        let found = RowList {
+            view: view.clone(),
+            range,
+            rows: Rows::default(),
+            tracked_after: Timestamp::MIN,
+            tracked_keys: 0,
+            checked: Cell::new(provisional.last_decision()),
+            unchanged_until: Some(gaps.trace.last_write()),
+            is_needed: false,
+        };
+        let (is_following, is_on_row, is_closed, target) = Default::default();
+        Some(Box::new(Listing { known, own, has_newer, is_following, is_on_row, is_closed, forward, target, found }))
+    }
+
+    /// Whether it must be told of each row.
+    pub fn is_recording(&self) -> bool {
+        !self.is_closed
+    }
+
+    /// The cursor goes on without telling of its rows.
+    pub fn close(&mut self) {
+        (self.is_closed, self.is_on_row) = (true, false);
+    }
+
+    /// The cursor gives a row that counts as written at this time.
+    pub fn add(&mut self, key: &[u8], at: Timestamp) {
+        let rows = &mut self.found.rows;
+        if self.is_closed || rows.len() >= ROWS_MAX as usize {
+            return self.close();
+        }
+        rows.insert(if self.forward { rows.len() } else { 0 }, key, at);
+        self.is_on_row = true;
+    }
+
+    /// Forward: whether the cursor should seek from its row. If so, it must go on at this time of [`Listing::target`].
+    pub fn aim_behind_row(&mut self) -> Option<Timestamp> {
+        if !std::mem::take(&mut self.is_on_row) || !self.is_following || !self.forward {
+            return None;
+        }
+        let (key, _) = self.found.rows.get(self.found.rows.len() - 1)?;
+        let known = self.known.as_ref().filter(|known| known.has(key))?;
+        self.aim_at(known.rows.search(key).map_or_else(|next| next, |place| place + 1))
+    }
+
+    /// The same if the known list shows that this version gives no row. Backward, the cursor must go on before the target.
+    pub fn aim_behind(&mut self, key: &[u8], written_at: Timestamp) -> Option<Timestamp> {
+        let known = self.known.as_ref().filter(|known| known.has(key))?;
+        let place = match known.rows.search(key) {
+            Ok(place) if written_at <= known.rows.get(place)?.1.max(self.own) => return None,
+            Ok(place) | Err(place) => place,
+        };
+        self.is_following = true;
+        if self.forward {
+            return self.aim_at(place);
+        }
+        match place.checked_sub(1).and_then(|before| known.rows.get(before)) {
+            Some((before, _)) => set_bound(&mut self.target, before, true),
+            None => set_bound(&mut self.target, &known.range.start, false),
+        }
+        Some(Timestamp::MAX)
+    }
+
+    /// Forward: aims at the first version that may give the row at this place.
+    fn aim_at(&mut self, place: usize) -> Option<Timestamp> {
+        let known = self.known.as_ref()?;
+        let (key, at) = known.rows.get(place).unwrap_or((&known.range.end, Timestamp::MAX));
+        key.clone_into(&mut self.target);
+        Some(at.max(self.own))
+    }
+
+    /// The key of the next seek.
+    pub fn target(&self) -> &[u8] {
+        &self.target
+    }
+
+    /// Whether its seeks may have passed a version that the view does not see.
+    pub fn has_passed_newer(&self) -> bool {
+        self.is_following && self.has_newer
+    }
+
+    /// The first key of the cursor's range.
+    pub fn start(&self) -> &[u8] {
+        &self.found.range.start
+    }
+
+    /// The list of what the cursor has read, and whether it has read on beyond the known one. `missed` are the writes since it was
+    /// opened. `None` if its view may see one of them, or if it has found out nothing.
+    pub fn finish<'a>(
+        self,
+        (progress, has_ended): (Progress, bool),
+        mut missed: impl Iterator<Item = Entry<'a>>,
+        provisional: &Provisional,
+    ) -> Option<(RowList, bool)> {
+        let (mut list, mut has_left) = (self.found, false);
+        match (has_ended && !self.is_closed, self.forward) {
+            (true, _) => {}
+            (false, true) => list.range.end = successor(list.rows.get(list.rows.len().checked_sub(1)?)?.0),
+            (false, false) => list.range.start = list.rows.get(0)?.0.to_vec(),
+        }
+        list.is_needed = self.is_following || progress.newer >= MANY_NEWER;
+        list.unchanged_until.take_if(|_| progress.has_passed_newer || self.has_newer);
+        list.tracked_after = provisional.newest().max(list.view.own.last().copied().unwrap_or(Timestamp::MIN));
+        if let Some(known) = self.known {
+            let (start, end, old) = (&list.range.start, &list.range.end, &known.range);
+            has_left =
+                if self.forward { *start < old.end && old.end < *end } else { *start < old.start && old.start < *end };
+            list.is_needed |= known.is_needed;
+            keep_other_rows(&mut list, &known, self.own);
+        }
+        (!missed.any(|written| list.view.may_see(written.timestamp) && list.has(written.key)))
+            .then_some((list, has_left))
+    }
+}
+
+/// Extends a list over one that it touches, unless that makes it too long. `own` is as in [`Listing`].
+fn keep_other_rows(list: &mut RowList, known: &RowList, own: Timestamp) {
+    let [before, behind] = [&list.range.start, &list.range.end].map(|bound| {
+        let (Ok(place) | Err(place)) = known.rows.search(bound);
+        place
+    });
+    if before + list.rows.len() + known.rows.len() - behind > LISTED_ROWS_MAX {
+        return;
+    }
+    for place in (0..before).chain(behind..known.rows.len()) {
+        if let Some((key, at)) = known.rows.get(place) {
+            list.rows.insert(if place < before { place } else { list.rows.len() }, key, at.max(own));
+        }
+    }
+    if known.range.start < list.range.start {
+        list.range.start.clone_from(&known.range.start);
+    }
+    if known.range.end > list.range.end {
+        list.range.end.clone_from(&known.range.end);
+    }
+}

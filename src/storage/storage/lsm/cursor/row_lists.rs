@@ -1,0 +1,243 @@
+//! Row lists: the keys of all rows that one view has in a range. A transaction that polls again at its snapshot seeks from each to the next.
+//!
+//! A gap serves every later snapshot, so each write must cut it. A row list serves one snapshot, so later commits leave it as it is.
+//!
+//! Invariant: in its range, its view has no row under another key, and sees no version of a listed key that is newer than the listed one.
+//! Each key that a provisional version after `RowList::tracked_after` has put into the range is listed too, since that may be the reader's.
+
+use super::{gaps::bit_of, layers::BYTES_MAX};
+use crate::base::{ids::StorageId, time::Timestamp};
+use crate::storage::lsm::{
+    head::storage_of,
+    retention::{Provisional, Resolution, Retention, View},
+};
+use std::{
+    cell::{Cell, RefCell},
+    ops::Range,
+    rc::Rc,
+};
+
+/// The lists of one tree. So many stay beyond `BYTES_MAX`, however long their keys are.
+const LISTS_MAX: usize = 128;
+const KEPT_LISTS: usize = 4;
+/// A join may scan thousands of ranges at one snapshot.
+const LISTS_OF_SNAPSHOT_MAX: usize = 16;
+/// So many keys of provisional versions are added to a list.
+const TRACKED_KEYS_MAX: u32 = 64;
+
+/// Keys in order, each with the time of the newest version that a view sees.
+#[derive(Clone, Default)]
+pub struct Rows {
+    bytes: Vec<u8>,
+    rows: Vec<(Range<usize>, Timestamp)>,
+}
+
+impl Rows {
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub fn get(&self, place: usize) -> Option<(&[u8], Timestamp)> {
+        self.rows.get(place).map(|(key, at)| (&self.bytes[key.clone()], *at))
+    }
+
+    pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        self.rows.binary_search_by(|(listed, _)| self.bytes[listed.clone()].cmp(key))
+    }
+
+    pub fn insert(&mut self, place: usize, key: &[u8], at: Timestamp) {
+        self.rows.insert(place, (self.bytes.len()..self.bytes.len() + key.len(), at));
+        self.bytes.extend_from_slice(key);
+    }
+}
+
+/// See the module.
+#[derive(Clone)]
+pub struct RowList {
+    pub view: View,
+    /// It lies in one storage.
+    pub range: Range<Vec<u8>>,
+    pub rows: Rows,
+    pub tracked_after: Timestamp,
+    pub tracked_keys: u32,
+    /// The number of a decision up to which none has changed the rows of the view.
+    pub checked: Cell<u64>,
+    /// The number of a write after which the range may have gained versions that the view does not see. `None` if it had some before.
+    pub unchanged_until: Option<u64>,
+    /// It has saved steps, or its scan has met many newer versions.
+    pub is_needed: bool,
+}
+
+impl RowList {
+    pub fn has(&self, key: &[u8]) -> bool {
+        self.range.start.as_slice() <= key && key < self.range.end.as_slice()
+    }
+
+    fn bytes(&self) -> usize {
+        let Rows { bytes, rows } = &self.rows;
+        size_of::<RowList>() + self.range.start.len() + self.range.end.len() + bytes.len() + size_of_val(&rows[..])
+    }
+
+    /// Whether a reader of its snapshot sees the same provisional versions, apart from the tracked ones.
+    fn admits(&self, own: &[Timestamp]) -> bool {
+        own[..own.partition_point(|at| *at <= self.tracked_after)] == *self.view.own
+    }
+
+    /// False once its own transaction has rolled back or ended, or another has committed into its snapshot.
+    fn holds(&self, provisional: &Provisional) -> bool {
+        let checked = self.checked.get();
+        let holds = checked == provisional.last_decision()
+            || !provisional.may_have_committed_by(self.view.snapshot, checked)
+                && self.view.own.iter().all(|at| provisional.get(*at) == Some(Resolution::Open));
+        if holds {
+            self.checked.set(provisional.last_decision());
+        }
+        holds
+    }
+}
+
+/// A list, with what most searches need to know of it.
+struct Entry {
+    snapshot: Timestamp,
+    storage: StorageId,
+    bytes: usize,
+    /// An open cursor keeps the list as it was.
+    list: Rc<RowList>,
+}
+
+impl Entry {
+    /// The range gains a version. False if that ends the list.
+    fn note_write(&mut self, key: &[u8], at: Timestamp, is_put: bool) -> bool {
+        if self.list.view.may_see(at) {
+            return false;
+        } else if is_put
+            && at > self.list.tracked_after
+            && let Err(place) = self.list.rows.search(key)
+        {
+            let list = Rc::make_mut(&mut self.list);
+            match list.tracked_keys < TRACKED_KEYS_MAX {
+                true => list.rows.insert(place, key, Timestamp::MIN),
+                false => list.tracked_after = at,
+            }
+            list.tracked_keys = list.tracked_keys.saturating_add(1);
+            self.bytes = list.bytes();
+        }
+        true
+    }
+}
+
+/// The row lists of one tree.
+#[derive(Default)]
+pub struct RowLists {
+    /// In the order of their snapshots.
+    entries: RefCell<Vec<Entry>>,
+    /// No list has a newer snapshot.
+    newest: Cell<Timestamp>,
+    /// Has the bit of each storage with lists.
+    filter: Cell<u64>,
+    retention: Rc<Retention>,
+}
+
+fn places_of(entries: &[Entry], snapshot: Timestamp) -> Range<usize> {
+    entries.partition_point(|it| it.snapshot < snapshot)..entries.partition_point(|it| it.snapshot <= snapshot)
+}
+
+impl RowLists {
+    pub fn new(retention: Rc<Retention>) -> RowLists {
+        RowLists { retention, ..RowLists::default() }
+    }
+
+    /// The list for a view that begins at or before a bound and ends at or behind it.
+    pub fn find(&self, view: &View, bound: &[u8]) -> Option<Rc<RowList>> {
+        let (entries, provisional) = (self.entries.borrow(), self.retention.provisional.borrow());
+        let mut lists = entries[places_of(&entries, view.snapshot)].iter().rev().map(|entry| &entry.list);
+        let touches = |list: &RowList| list.range.start.as_slice() <= bound && bound <= list.range.end.as_slice();
+        lists.find(|list| touches(list) && list.admits(&view.own) && list.holds(&provisional)).cloned()
+    }
+
+    /// Adds a list in place of those of its reader that lie within it.
+    pub fn add(&self, list: RowList) {
+        if !list.holds(&self.retention.provisional.borrow()) {
+            return;
+        }
+        let (mut entries, snapshot) = (self.entries.borrow_mut(), list.view.snapshot);
+        let is_replaced = |Entry { list: old, .. }: &mut Entry| {
+            list.range.start <= old.range.start && old.range.end <= list.range.end && old.admits(&list.view.own)
+        };
+        let places = places_of(&entries, snapshot);
+        entries.extract_if(places, is_replaced).for_each(drop);
+        let mut places = places_of(&entries, snapshot);
+        if places.len() >= LISTS_OF_SNAPSHOT_MAX {
+            let victim = victim_in(&entries, places.clone());
+            entries.remove(victim);
+            places.end -= 1;
+        }
+        let storage = storage_of(&list.range.start);
+        entries.insert(places.end, Entry { snapshot, storage, bytes: list.bytes(), list: Rc::new(list) });
+        self.newest.update(|newest| newest.max(snapshot));
+        self.filter.update(|filter| filter | bit_of(storage.0.into()));
+        self.make_room(&mut entries);
+    }
+
+    fn make_room(&self, entries: &mut Vec<Entry>) {
+        entries.drain(..entries.partition_point(|entry| entry.snapshot < self.retention.horizon.get()));
+        let mut bytes: usize = entries.iter().map(|entry| entry.bytes).sum();
+        while entries.len() > LISTS_MAX || bytes > BYTES_MAX && entries.len() > KEPT_LISTS {
+            bytes -= entries.remove(victim_in(entries, 0..entries.len())).bytes;
+        }
+    }
+
+    /// `None` unless [`RowLists::note_write`] must get the writes with this timestamp. Most are later commits, which change no list.
+    #[inline]
+    pub fn wanting(&self, version: Timestamp) -> Option<&RowLists> {
+        (self.filter.get() != 0 && (version <= self.newest.get() || self.is_provisional(version))).then_some(self)
+    }
+
+    fn is_provisional(&self, version: Timestamp) -> bool {
+        self.retention.provisional.borrow().get(version).is_some()
+    }
+
+    #[inline(never)]
+    pub fn note_write(&self, key: &[u8], at: Timestamp, is_put: bool) {
+        let storage = storage_of(key);
+        if self.filter.get() & bit_of(storage.0.into()) != 0 {
+            let mut entries = self.entries.borrow_mut();
+            let first = if self.is_provisional(at) { 0 } else { entries.partition_point(|it| it.snapshot < at) };
+            let ends = |it: &mut Entry| it.storage == storage && it.list.has(key) && !it.note_write(key, at, is_put);
+            entries.extract_if(first.., ends).for_each(drop);
+        }
+    }
+
+    /// The tree gains versions in bulk. `version` is their timestamp, if all have the same.
+    pub fn note_load(&self, version: Option<Timestamp>, touches: impl Fn(&[u8], &[u8]) -> bool) {
+        self.retain(|list| {
+            match version {
+                _ if !touches(&list.range.start, &list.range.end) => {}
+                Some(at) if !list.view.may_see(at) => Rc::make_mut(list).tracked_after = list.tracked_after.max(at),
+                Some(_) | None => return false,
+            }
+            true
+        });
+    }
+
+    /// Forgets the lists that a decision has ended, and those that no reader can ask for.
+    pub fn forget_ended(&self) {
+        let provisional = self.retention.provisional.borrow();
+        self.retain(|list| {
+            list.view.snapshot >= self.retention.horizon_of(&list.range.start) && list.holds(&provisional)
+        });
+    }
+
+    fn retain(&self, mut stays: impl FnMut(&mut Rc<RowList>) -> bool) {
+        let mut entries = self.entries.borrow_mut();
+        entries.retain_mut(|entry| stays(&mut entry.list));
+        self.filter.set(entries.iter().fold(0, |filter, entry| filter | bit_of(entry.storage.0.into())));
+    }
+}
+
+/// A tree is not told when a reader ends. The oldest may be a long transaction, and the newest has had no time to poll again.
+fn victim_in(entries: &[Entry], places: Range<usize>) -> usize {
+    let middle = places.start.midpoint(places.end);
+    let mut candidates = (middle..places.end - 1).chain((places.start..middle).rev());
+    candidates.find(|place| !entries[*place].list.is_needed).unwrap_or(middle)
+}
