@@ -171,7 +171,7 @@ impl<'a> Teller<'a> {
 
     fn view(&self) -> ReadView {
         let (snapshot, transaction) = (self.snapshot.timestamp(), Some(self.transaction));
-        ReadView { snapshot, transaction, statement: u32::MAX, schema: None, expected: Expected::Nothing }
+        ReadView { transaction, statement: u32::MAX, ..ReadView::at(snapshot) }
     }
 
     /// Notes how a transaction ended for its client.

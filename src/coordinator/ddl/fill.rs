@@ -39,7 +39,7 @@ use crate::{
         },
     },
     storage::reserve::ReserveUse,
-    txn::{Expected, ReadView, Snapshot},
+    txn::{ReadView, Snapshot},
 };
 use std::{rc::Rc, sync::Arc};
 
@@ -353,13 +353,7 @@ pub fn scan_at(execution: &mut Execution<'_>, scan: Scan, snapshot: Rc<Snapshot>
     };
     let transaction = &execution.connection.open_transaction().kv;
     let own = (!transaction.participants().is_empty()).then_some(transaction.id());
-    let view = ReadView {
-        snapshot: snapshot.timestamp(),
-        transaction: own,
-        statement: u32::MAX,
-        schema: None,
-        expected: Expected::Nothing,
-    };
+    let view = ReadView { transaction: own, statement: u32::MAX, ..ReadView::at(snapshot.timestamp()) };
     let mut context = execution.context(Vec::new());
     if !context.new_keyspaces.is_empty() {
         // They travel with each fragment, and the transaction may have created thousands of `auto` tables.

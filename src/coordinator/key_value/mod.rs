@@ -207,7 +207,8 @@ impl Records<'_> {
         if options.shared_read_locks {
             self.kv().router().require_feature(Feature::TableRecords)?;
         }
-        let transaction = RecordTransaction::begin(self.0, options).await?;
+        let mut transaction = RecordTransaction::begin(self.0, options).await?;
+        transaction.mark_as_block();
         self.kv().control().seal_snapshots().await;
         if self.0.0.stopping.get() || self.0.is_draining() {
             return Err(Error::new(SqlState::ADMIN_SHUTDOWN, "the node is stopping"));

@@ -137,6 +137,11 @@ impl RecordTransaction {
         })
     }
 
+    /// See [`kv::Transaction::is_block`].
+    pub fn mark_as_block(&mut self) {
+        self.inner.kv().is_block = true;
+    }
+
     /// Whether the transaction cannot go on after a call has failed with this error.
     pub fn is_ended_by(&self, error: &Error) -> bool {
         self.is_broken || error.is_retryable()

@@ -183,13 +183,8 @@ fn changes_write_rows_and_index_entries_and_do_not_see_themselves() {
         fill(&shard).await;
         let snapshot = shard.begin_snapshot();
         let transaction = TransactionId(shard.sequencer().next().0);
-        let view = |statement| ReadView {
-            snapshot: snapshot.timestamp(),
-            transaction: Some(transaction),
-            statement,
-            schema: None,
-            expected: Expected::Nothing,
-        };
+        let view =
+            |statement| ReadView { transaction: Some(transaction), statement, ..ReadView::at(snapshot.timestamp()) };
         let change = |kind, statement, scan: Scan| FragmentRequest {
             plan: Arc::new(Node::Scan(Scan { with_key: true, ..scan })),
             context: Arc::default(),

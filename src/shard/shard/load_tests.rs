@@ -97,13 +97,7 @@ impl Loading {
     }
 
     fn view(&self, statement: u32) -> ReadView {
-        ReadView {
-            snapshot: self.snapshot.timestamp(),
-            transaction: Some(self.transaction),
-            statement,
-            schema: None,
-            expected: crate::txn::Expected::Nothing,
-        }
+        ReadView { transaction: Some(self.transaction), statement, ..ReadView::at(self.snapshot.timestamp()) }
     }
 }
 

@@ -80,13 +80,7 @@ fn a_writer_waits_for_the_first_and_then_is_stale() {
         commit_one(&shard, 0, vec![put("a", "0")]).await.unwrap();
         let (first, second, third) = (Client::begin(&shard), Client::begin(&shard), Client::begin(&shard));
         first.write(0, 1, vec![put("a", "1")]).await.unwrap();
-        let own = ReadView {
-            snapshot: first.snapshot.timestamp(),
-            transaction: Some(first.id),
-            statement: 2,
-            schema: None,
-            expected: crate::txn::Expected::Nothing,
-        };
+        let own = ReadView { transaction: Some(first.id), statement: 2, ..ReadView::at(first.snapshot.timestamp()) };
         assert_eq!(get(&shard, 0, own, "a").await.as_deref(), Some("1"));
         assert_eq!(get(&shard, 0, now(&shard), "a").await.as_deref(), Some("0"));
         let waits = second.begin_to_write(0, 1, put("a", "2")).await;

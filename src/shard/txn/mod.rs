@@ -199,12 +199,21 @@ pub struct ReadView {
     pub schema: Option<SchemaVersion>,
     /// Set by the router for the tablet that it sends the read to.
     pub expected: Expected,
+    /// The reader may scan again at this snapshot, as a transaction block does. It changes no result.
+    pub is_repeated: bool,
 }
 
 impl ReadView {
     /// The view of a reader that has written nothing.
     pub fn at(snapshot: Timestamp) -> ReadView {
-        ReadView { snapshot, transaction: None, statement: 0, schema: None, expected: Expected::Nothing }
+        ReadView {
+            snapshot,
+            transaction: None,
+            statement: 0,
+            schema: None,
+            expected: Expected::Nothing,
+            is_repeated: false,
+        }
     }
 }
 

@@ -99,7 +99,7 @@ impl Transactions {
         self.admit_range(view.snapshot, &range).ok()?;
         self.check_leads().ok()?;
         self.check_own_writes(view).ok()?;
-        let cursor = self.0.lsm.cursor(self.tree_view(view), range, direction);
+        let cursor = self.0.lsm.cursor_for((self.tree_view(view), view.is_repeated), range, direction);
         self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         Some(cursor)
     }
@@ -135,7 +135,7 @@ impl Transactions {
         }
         let tree_view = self.tree_view(&view);
         let sees_spilled = !tree_view.own.is_empty();
-        let cursor = self.0.lsm.cursor(tree_view, range.clone(), direction);
+        let cursor = self.0.lsm.cursor_for((tree_view, view.is_repeated), range.clone(), direction);
         self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
         let outlasts_leader = is_resumed && self.has_handed_over() && !self.had_commit_in_range(&view, &range);
@@ -419,7 +419,8 @@ impl Scan {
         let (low, high) = rest(&self.range, overlay.passed.as_deref(), self.direction == Direction::Backward);
         let range = (low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec));
         let is_page = self.cursor.is_page();
-        self.cursor = self.transactions.0.lsm.cursor(self.transactions.tree_view(&self.view), range, self.direction);
+        let reader = (self.transactions.tree_view(&self.view), self.view.is_repeated);
+        self.cursor = self.transactions.0.lsm.cursor_for(reader, range, self.direction);
         self.cursor.set_page(is_page);
         self.at = At::Behind;
         self.open_joiner();

@@ -386,7 +386,7 @@ fn a_poll_that_finds_no_free_job_takes_one_step_for_each_updated_one() {
     const JOBS: &str = "INSERT INTO job SELECT g, g, 0, g FROM generate_series(1, 90) g";
     with_queue(&[JOBS, UPDATE, UPDATE, UPDATE, UPDATE, UPDATE, UPDATE, UPDATE, "VACUUM job"], async |queue| {
         let mut other = queue.meter.session(0, 0);
-        for filter in ["WHERE state = 0", ""] {
+        for filter in ["WHERE state = 0", "", "WHERE state > 0"] {
             for direction in ["ASC", "DESC"] {
                 let next =
                     format!("SELECT id FROM job {filter} ORDER BY id {direction} LIMIT 1 FOR UPDATE SKIP LOCKED");
@@ -394,15 +394,67 @@ fn a_poll_that_finds_no_free_job_takes_one_step_for_each_updated_one() {
                     [(format!("DELETE FROM job WHERE id = ({next})"), "DELETE 0"), (next, "SELECT 0")]
                 {
                     let (result, steps) = queue.run(&poll).await;
-                    // The last row of a page may save its step, and a descending page may take three more on each tablet.
-                    let most = if direction == "ASC" { 90 } else { 90 + 3 * 6 };
+                    // The last row of a page may save its step.
+                    let most = if direction == "ASC" { 90 } else { STEPS_MAX };
                     assert!(result == expected && (45..=most).contains(&steps), "{poll}: {result}, {steps} steps");
                 }
             }
-            if !filter.is_empty() {
+            if filter == "WHERE state = 0" {
                 ask(&mut other, "BEGIN; SELECT id FROM job FOR UPDATE").await.unwrap();
             }
         }
+    });
+}
+
+/// Others insert and delete jobs among the deleted ones and behind them, and poll too.
+#[test]
+fn polls_in_a_long_transaction_do_not_step_over_the_jobs_of_others() {
+    const SETUP: [&str; 2] = [
+        "INSERT INTO job SELECT g, g, 0, g FROM generate_series(10, 10000, 10) g",
+        "DELETE FROM job WHERE id % 1000 > 0",
+    ];
+    with_queue(&SETUP, async |queue| {
+        let mut other = queue.meter.session(0, 0);
+        let polls = ["id", "id DESC", "due", "due DESC"].into_iter().flat_map(|order| {
+            [("", "LIMIT 20", "SELECT 10"), ("WHERE state = 1", "LIMIT 1 FOR UPDATE SKIP LOCKED", "SELECT 0")]
+                .map(|(filter, limit, tag)| (format!("SELECT id FROM job {filter} ORDER BY {order} {limit}"), tag))
+        });
+        let polls = Vec::from_iter(polls);
+        for (level, first) in [("REPEATABLE READ", 1), ("SERIALIZABLE", 5)] {
+            queue.run(&format!("BEGIN ISOLATION LEVEL {level}")).await;
+            for round in first..first + 4 {
+                for (poll, tag) in &polls {
+                    let (result, steps) = queue.run(poll).await;
+                    assert!(result.ends_with(tag) && (round == first || steps <= STEPS_MAX), "{poll}: {steps} steps");
+                }
+                let before = queue.all_steps();
+                for text in [&insert(&format!("{round}, 12000, 30")), "DELETE FROM job WHERE id % 10 > 0", &polls[0].0]
+                {
+                    ask(&mut other, text).await.unwrap();
+                }
+                queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
+                assert!(queue.all_steps() - before > 400, "the control: each round leaves 800 dead entries");
+            }
+            queue.run("COMMIT").await;
+        }
+    });
+}
+
+/// An idle transaction holds nine of ten jobs, so the claim reads two pages. Its commit validates them as one.
+#[test]
+fn a_serializable_claim_steps_over_few_entries_with_its_commit() {
+    const UPDATE: &str = "UPDATE job SET rank = rank + 1 WHERE id < 10";
+    with_spills(&["INSERT INTO job SELECT g, g, 0, g FROM generate_series(1, 10) g", UPDATE], async |queue| {
+        let mut idle = queue.meter.session(0, 0);
+        ask(&mut idle, "BEGIN ISOLATION LEVEL READ COMMITTED").await.unwrap();
+        for _ in 0..6 {
+            ask(&mut idle, UPDATE).await.unwrap();
+        }
+        let next = "SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
+        let claim = format!("BEGIN ISOLATION LEVEL SERIALIZABLE; UPDATE job SET state = 1 WHERE id = ({next}); COMMIT");
+        queue.run(&claim).await;
+        let (_, steps) = queue.run(&claim).await;
+        assert!((20..=STEPS_MAX).contains(&steps), "{steps} steps");
     });
 }
 

@@ -73,12 +73,6 @@ pub(crate) fn is_single_node(shard: &Shard) -> bool {
     !shard.router().has_other_nodes() && !shard.router().leaders_can_change()
 }
 
-/// Whether a fragment neither filters nor computes. Any other one saves calls or bytes between nodes.
-pub(crate) fn only_picks_columns(fragment: &Node) -> bool {
-    let computes = matches!(fragment, Node::Project { expressions, .. } if distinct_columns(expressions).is_none());
-    !computes && repeatable_scan(fragment).is_some_and(|scan| scan.filter.is_none())
-}
-
 fn readable_scan(gather: &Gather) -> Option<&Scan> {
     // Other cores do not have a temporary table in their catalogs.
     repeatable_scan(&gather.input).filter(|it| it.rows_per_key.is_none() && !it.table.id.is_temporary())

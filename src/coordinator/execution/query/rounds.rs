@@ -4,7 +4,7 @@
 //! which in a cluster also takes only one call to each core (`short.rs`). If more rows are needed it runs again with a higher limit,
 //! and at last with none. All rounds read the same snapshot, but may differ in the order of rows with equal keys. So the rows that an
 //! earlier round has given are recognized by their values, and not by their number. Before that, two pages are read without
-//! fragments (`program/scan.rs`), except for a scan in a cluster that filters or computes. The second goes on where the first has ended.
+//! fragments (`program/scan.rs`). The second goes on where the first has ended.
 
 use super::{
     gather::{Query, targets_of},
@@ -28,6 +28,7 @@ use crate::{
         state::shared::Core,
     },
     error::Result,
+    rpc::Reread,
     sql::{
         execute::{
             Measurements, SubplanMeasurements,
@@ -70,8 +71,8 @@ struct Direct {
     found: Found,
     targets: Vec<Target>,
     held: Held,
-    /// The limit that the transaction has recorded.
-    recorded: usize,
+    /// The limit that the transaction has recorded, and the read with that limit.
+    recorded: Option<(usize, Reread)>,
 }
 
 /// The rows that have been put out.
@@ -156,10 +157,11 @@ impl Rounds {
             self.limit = direct.found.batch.rows.max(self.limit * GROWTH);
         }
         if let Some(recorder) = parent.recorder.as_ref().filter(|recorder| recorder.is_recording())
-            && std::mem::replace(&mut direct.recorded, self.limit) < self.limit
+            && direct.recorded.as_ref().is_none_or(|(limit, _)| *limit < self.limit)
         {
             let read = reread(&self.fragment(), &parent.view, &parent.fragment_context);
-            direct.targets.iter().for_each(|target| recorder.add(target.tablet, read.clone()));
+            let shorter = direct.recorded.replace((self.limit, read.clone())).map(|(_, shorter)| shorter);
+            direct.targets.iter().for_each(|target| recorder.widen(target.tablet, shorter.as_ref(), read.clone()));
         }
         let first = std::mem::replace(&mut self.read, direct.found.batch.rows.min(self.limit));
         (first < self.read).then(|| direct.found.batch.slice(first, self.read - first))
@@ -233,7 +235,7 @@ impl Direct {
             found,
             targets: Vec::new(),
             held: budget.hold(0),
-            recorded: 0,
+            recorded: None,
         }
     }
 
@@ -245,8 +247,7 @@ impl Direct {
     /// Reads the next page. After `None` the fragments must run.
     async fn read(&mut self, gather: &Gather, parent: &Parent, core: &Core) -> Option<()> {
         let entries = if self.entries == 0 { self.first } else { SHORT_ENTRIES_MAX };
-        let is_cheap = scan::is_single_node(&core.shard) || scan::only_picks_columns(&gather.input);
-        (parent.reads_directly && is_cheap && entries > self.entries).then_some(())?;
+        (parent.reads_directly && entries > self.entries).then_some(())?;
         let context = &parent.fragment_context;
         let extent = Extent::of_first(gather, (entries, &self.pages), context)?;
         let targets = targets_of(gather, &context.session.catalog, context).ok()?;

@@ -3,12 +3,20 @@
 
 use super::Recorder;
 use crate::{base::ids::TabletId, rpc::Reread};
-use std::{cell::RefCell, rc::Rc};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 /// The most reads of one query that are remembered for moving the snapshot.
 const READS_MAX: usize = 64;
 
 type Reads = Vec<(TabletId, Reread)>;
+
+/// Puts a scan in the place of a recorded one. False if that is not among the reads of the tablet.
+pub(super) fn replace_shorter(reads: &mut Reads, tablet: TabletId, shorter: Option<&Reread>, read: &Reread) -> bool {
+    let Some(Reread::Scans { plan: shorter, .. }) = shorter else { return false };
+    let is_shorter = |known: &Reread| matches!(known, Reread::Scans { plan, .. } if Arc::ptr_eq(plan, shorter));
+    let known = reads.iter_mut().rfind(|(on, known)| *on == tablet && is_shorter(known));
+    known.map(|(_, known)| known.clone_from(read)).is_some()
+}
 
 /// Records the inner reads of one query. Clones share the record.
 #[derive(Clone)]
@@ -30,10 +38,16 @@ impl InnerReads {
 
     /// Records a read on a tablet.
     pub fn add(&self, tablet: TabletId, read: Reread) {
-        if self.recorder.is_recording() {
-            self.recorder.add(tablet, read.clone());
-        }
+        self.widen(tablet, None, read);
+    }
+
+    /// The same for a scan that begins with the rows of a `shorter` one, which then need not be repeated.
+    pub fn widen(&self, tablet: TabletId, shorter: Option<&Reread>, read: Reread) {
+        self.recorder.widen(tablet, shorter, &read);
         let mut list = self.list.borrow_mut();
+        if list.as_mut().is_some_and(|reads| replace_shorter(reads, tablet, shorter, &read)) {
+            return;
+        }
         match list.as_mut().filter(|reads| reads.len() < READS_MAX) {
             Some(reads) => reads.push((tablet, read)),
             None => *list = None,

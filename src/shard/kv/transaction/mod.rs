@@ -98,6 +98,8 @@ pub struct Transaction {
     snapshot: Option<Rc<Snapshot>>,
     /// The only database that it uses, if that is known. Its snapshots then hold back no other.
     pub database: Option<DatabaseId>,
+    /// Its client may keep it open for many statements.
+    pub is_block: bool,
     reads: ReadSet,
     /// Tablets that hold writes, and so take part in the commit.
     participants: BTreeSet<TabletId>,
@@ -158,6 +160,7 @@ impl Transaction {
             registration,
             snapshot: None,
             database: None,
+            is_block: false,
             reads: ReadSet::default(),
             participants: BTreeSet::new(),
             contacted: BTreeSet::new(),

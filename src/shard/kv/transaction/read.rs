@@ -10,7 +10,7 @@ use crate::{
     error::Result,
     rpc::{Reread, calls},
     tablet::LocalRead,
-    txn::{Expected, ReadView, Snapshot},
+    txn::{ReadView, Snapshot},
 };
 use std::{rc::Rc, sync::Arc};
 
@@ -29,7 +29,8 @@ impl Transaction {
         let snapshot =
             self.snapshot.get_or_insert_with(|| Rc::new(own.snapshots().begin_in(self.database))).timestamp();
         let transaction = (!self.participants.is_empty()).then_some(self.id);
-        ReadView { snapshot, transaction, statement: self.statement + 1, schema: None, expected: Expected::Nothing }
+        let is_repeated = self.is_block && self.level != Level::ReadCommitted;
+        ReadView { transaction, statement: self.statement + 1, is_repeated, ..ReadView::at(snapshot) }
     }
 
     /// Between two statements under READ COMMITTED: the next read takes a new snapshot, and earlier reads no longer count.
@@ -63,7 +64,7 @@ impl Transaction {
         }
         let (view, latest) =
             (self.view(), Rc::new(self.kv.router().tablets().own().snapshots().begin_in(self.database)));
-        Ok((ReadView { snapshot: latest.timestamp(), ..view }, latest))
+        Ok((ReadView { snapshot: latest.timestamp(), is_repeated: false, ..view }, latest))
     }
 
     /// Where the reads of a serializable transaction are recorded.

@@ -10,7 +10,7 @@
 //! the same as one that ran at its snapshot, and needs no validation. A validation waits only for lower timestamps, so two never wait
 //! for each other.
 
-use super::{Transaction, all};
+use super::{Transaction, all, inner_reads::replace_shorter};
 use crate::{
     base::{
         boxed::boxed,
@@ -88,6 +88,13 @@ impl Recorder {
             return recorded.reads.push((tablet, read));
         }
         recorded.whole.extend(read.storages());
+    }
+
+    /// The same for a scan that may take the place of a `shorter` one; see [`replace_shorter`].
+    pub(super) fn widen(&self, tablet: TabletId, shorter: Option<&Reread>, read: &Reread) {
+        if self.0.as_ref().is_some_and(|it| !replace_shorter(&mut it.borrow_mut().reads, tablet, shorter, read)) {
+            self.add(tablet, read.clone());
+        }
     }
 
     /// Counts a storage as read in full, so that its further reads take no memory.

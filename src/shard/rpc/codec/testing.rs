@@ -58,13 +58,7 @@ pub fn shown(value: &impl std::fmt::Debug) -> String {
 }
 
 pub fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentRequest {
-    let view = ReadView {
-        snapshot: Timestamp(77),
-        transaction: Some(TransactionId(5)),
-        statement: 3,
-        schema: None,
-        expected: Expected::Nothing,
-    };
+    let view = ReadView { transaction: Some(TransactionId(5)), statement: 3, ..ReadView::at(Timestamp(77)) };
     let positions = span().positions;
     FragmentRequest {
         plan,
@@ -165,8 +159,7 @@ pub fn calling(wire_name: &str) -> Arc<Node> {
 pub fn requests(random: &mut Generator) -> Vec<Request> {
     let (transaction, snapshot) = (TransactionId(random.next()), Timestamp(random.next()));
     let schema = Some(crate::txn::SchemaVersion { catalog: 5, table: Some(TableUse::new(TableId(3), 2)) });
-    let view =
-        ReadView { snapshot, transaction: Some(transaction), statement: u32::MAX, schema, expected: Expected::Nothing };
+    let view = ReadView { transaction: Some(transaction), statement: u32::MAX, schema, ..ReadView::at(snapshot) };
     let patience = [None, Some(Duration::new(3, 999_999_999))][random.below(2)];
     let tables =
         TableUses { follows_locks: transaction.0.is_multiple_of(2), ..vec![TableUse::new(TableId(7), 8)].into() };

@@ -104,13 +104,8 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
             shard.router().call(TabletId(0), request).await.unwrap();
         }
         assert!(shard.status().transactions.spills > 2);
-        let view = |statement| ReadView {
-            snapshot: snapshot.timestamp(),
-            transaction: Some(transaction),
-            statement,
-            schema: None,
-            expected: crate::txn::Expected::Nothing,
-        };
+        let view =
+            |statement| ReadView { transaction: Some(transaction), statement, ..ReadView::at(snapshot.timestamp()) };
         assert_eq!(count_rows(&shard, view(4)).await, 120);
         assert_eq!(count_rows(&shard, view(2)).await, 40);
         assert_eq!(count_rows(&shard, now(&shard)).await, 0);

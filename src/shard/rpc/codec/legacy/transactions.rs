@@ -14,7 +14,7 @@ use crate::{
 /// Whether there is a transaction, and what is expected of it, share a byte. Its first two values are those of an option.
 impl Form for ReadView {
     fn write(&self, to: &mut Writer<'_>) {
-        let ReadView { snapshot, transaction, statement, schema, expected } = self;
+        let ReadView { snapshot, transaction, statement, schema, expected, is_repeated: _ } = self;
         snapshot.write(to);
         to.byte(transaction.map_or(0, |_| 1 + u8::from(*expected == Expected::Open)));
         transaction.iter().for_each(|transaction| transaction.write(to));
@@ -30,7 +30,8 @@ impl Form for ReadView {
             2 => (Some(Form::read(from)?), Expected::Open),
             other => return Err(unknown_tag("kind of reader", other)),
         };
-        Ok(ReadView { snapshot, transaction, statement: Form::read(from)?, schema: Form::read(from)?, expected })
+        let (statement, schema) = (Form::read(from)?, Form::read(from)?);
+        Ok(ReadView { transaction, statement, schema, expected, ..ReadView::at(snapshot) })
     }
 }
 

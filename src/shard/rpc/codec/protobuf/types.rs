@@ -82,7 +82,7 @@ embedded! {
 }
 
 // Reads.
-message!(ReadView { 1 snapshot, 2 transaction, 3 statement, 4 schema, 5 expected });
+message!(ReadView { 1 snapshot, 2 transaction, 3 statement, 4 schema, 5 expected, 6 is_repeated });
 enumeration!(Expected { 1 Nothing, 2 Open });
 message!(SchemaVersion { 1 catalog, 2 table });
 message!(BatchView { 1 snapshot, 2 is_latest, 3 catalog });
