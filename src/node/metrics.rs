@@ -57,7 +57,7 @@ const FIGURES: &[Figure] = &[
     ("resident_limit_bytes", "Bytes that tables with engine = 'memory' may take", |status| {
         status.lsm.resident_bytes_max
     }),
-    ("skipped_versions_total", "Old, deleted and uncommitted versions that scans stepped over", |status| {
+    ("skipped_versions_total", "Versions that scans stepped over without finding a row", |status| {
         status.lsm.skipped_entries
     }),
     (

@@ -394,8 +394,9 @@ fn a_poll_that_finds_no_free_job_takes_one_step_for_each_updated_one() {
                     [(format!("DELETE FROM job WHERE id = ({next})"), "DELETE 0"), (next, "SELECT 0")]
                 {
                     let (result, steps) = queue.run(&poll).await;
-                    // The last row of a page may save its step.
-                    let most = if direction == "ASC" { 90 } else { STEPS_MAX };
+                    // The last row of a page may save its step. A core with several tablets reads one row ahead in each, and a
+                    // descending page has then taken a step that the next page repeats.
+                    let most = if direction == "ASC" { 90 } else { 90 + 3 * 6 };
                     assert!(result == expected && (45..=most).contains(&steps), "{poll}: {result}, {steps} steps");
                 }
             }

@@ -53,7 +53,7 @@ pub struct Statistics {
     /// Data of resident storages, and its bound.
     pub resident_bytes: u64,
     pub resident_bytes_max: u64,
-    /// Old, deleted and uncommitted versions that finished cursors have stepped over, without those of lookaheads.
+    /// Old, newer, deleted and uncommitted versions that finished cursors have stepped over, without those of lookaheads.
     pub skipped_entries: u64,
     /// Those of lookaheads.
     pub lookahead_entries: u64,

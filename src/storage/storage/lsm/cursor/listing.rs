@@ -7,7 +7,7 @@ use super::{
     index_gaps::set_bound,
     margin::bound_of,
     progress::Progress,
-    row_lists::{RowList, Rows},
+    row_lists::{RowList, Rows, Tracked},
     watches::ROWS_MAX,
 };
 use crate::base::{key::successor, time::Timestamp};
@@ -65,8 +65,7 @@ impl Listing {
             view: view.clone(),
             range,
             rows: Rows::default(),
-            tracked_after: Timestamp::MIN,
-            tracked_keys: 0,
+            tracked: Tracked::default(),
             checked: Cell::new(provisional.last_decision()),
             unchanged_until: Some(gaps.trace.last_write()),
             is_needed: false,
@@ -100,7 +99,7 @@ impl Listing {
         if !std::mem::take(&mut self.is_on_row) || !self.is_following || !self.forward {
             return None;
         }
-        let (key, _) = self.found.rows.get(self.found.rows.len() - 1)?;
+        let key = self.found.rows.last()?;
         let known = self.known.as_ref().filter(|known| known.has(key))?;
         self.aim_at(known.rows.search(key).map_or_else(|next| next, |place| place + 1))
     }
@@ -154,24 +153,25 @@ impl Listing {
         mut missed: impl Iterator<Item = Entry<'a>>,
         provisional: &Provisional,
     ) -> Option<(RowList, bool)> {
-        let (mut list, mut has_left) = (self.found, false);
+        let mut list = self.found;
         match (has_ended && !self.is_closed, self.forward) {
             (true, _) => {}
-            (false, true) => list.range.end = successor(list.rows.get(list.rows.len().checked_sub(1)?)?.0),
+            (false, true) => list.range.end = successor(list.rows.last()?),
             (false, false) => list.range.start = list.rows.get(0)?.0.to_vec(),
         }
         list.is_needed = self.is_following || progress.newer >= MANY_NEWER;
         list.unchanged_until.take_if(|_| progress.has_passed_newer || self.has_newer);
-        list.tracked_after = provisional.newest().max(list.view.own.last().copied().unwrap_or(Timestamp::MIN));
+        let own = list.view.own.last().copied().unwrap_or(Timestamp::MIN);
+        list.tracked = Tracked::after(own.max(provisional.newest()));
+        let mut has_left = false;
         if let Some(known) = self.known {
-            let (start, end, old) = (&list.range.start, &list.range.end, &known.range);
-            has_left =
-                if self.forward { *start < old.end && old.end < *end } else { *start < old.start && old.start < *end };
+            let far = if self.forward { &known.range.end } else { &known.range.start };
+            has_left = !has_ended && list.range.start < *far && *far < list.range.end;
             list.is_needed |= known.is_needed;
             keep_other_rows(&mut list, &known, self.own);
         }
-        (!missed.any(|written| list.view.may_see(written.timestamp) && list.has(written.key)))
-            .then_some((list, has_left))
+        let is_outdated = missed.any(|written| list.view.may_see(written.timestamp) && list.has(written.key));
+        (!is_outdated).then_some((list, has_left))
     }
 }
 

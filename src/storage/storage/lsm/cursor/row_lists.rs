@@ -3,7 +3,7 @@
 //! A gap serves every later snapshot, so each write must cut it. A row list serves one snapshot, so later commits leave it as it is.
 //!
 //! Invariant: in its range, its view has no row under another key, and sees no version of a listed key that is newer than the listed one.
-//! Each key that a provisional version after `RowList::tracked_after` has put into the range is listed too, since that may be the reader's.
+//! The reader may spill more later, so the list also tracks the rows that provisional versions put into its range.
 
 use super::{gaps::bit_of, layers::BYTES_MAX};
 use crate::base::{ids::StorageId, time::Timestamp};
@@ -22,8 +22,8 @@ const LISTS_MAX: usize = 128;
 const KEPT_LISTS: usize = 4;
 /// A join may scan thousands of ranges at one snapshot.
 const LISTS_OF_SNAPSHOT_MAX: usize = 16;
-/// So many keys of provisional versions are added to a list.
-const TRACKED_KEYS_MAX: u32 = 64;
+/// The length of [`Tracked::puts`].
+const TRACKED_PUTS_MAX: usize = 64;
 
 /// Keys in order, each with the time of the newest version that a view sees.
 #[derive(Clone, Default)]
@@ -41,6 +41,10 @@ impl Rows {
         self.rows.get(place).map(|(key, at)| (&self.bytes[key.clone()], *at))
     }
 
+    pub fn last(&self) -> Option<&[u8]> {
+        self.rows.last().map(|(key, _)| &self.bytes[key.clone()])
+    }
+
     pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
         self.rows.binary_search_by(|(listed, _)| self.bytes[listed.clone()].cmp(key))
     }
@@ -51,6 +55,41 @@ impl Rows {
     }
 }
 
+/// The provisional versions that may have put new rows into a range.
+#[derive(Clone, Default)]
+pub struct Tracked {
+    /// Nothing is known of the versions up to this one.
+    after: Timestamp,
+    /// Each later one with each of its keys, or once with `None` if they are unknown.
+    puts: Vec<(Timestamp, Option<Vec<u8>>)>,
+}
+
+impl Tracked {
+    pub fn after(after: Timestamp) -> Tracked {
+        Tracked { after, puts: Vec::new() }
+    }
+
+    fn needs_keys_of(&self, version: Timestamp) -> bool {
+        version > self.after && !self.puts.iter().rev().any(|(at, key)| *at == version && key.is_none())
+    }
+
+    fn add(&mut self, version: Timestamp, key: Option<&[u8]>) {
+        let key = key.filter(|_| self.puts.len() < TRACKED_PUTS_MAX);
+        if key.is_none() {
+            self.puts.retain(|(at, _)| *at != version);
+        }
+        match self.puts.len() < TRACKED_PUTS_MAX {
+            true => self.puts.push((version, key.map(<[u8]>::to_vec))),
+            false => self.after = version,
+        }
+    }
+
+    /// The keys that these versions have put, or `None` for one whose keys are unknown.
+    fn keys_of<'a>(&'a self, own: &'a [Timestamp]) -> impl Iterator<Item = Option<&'a [u8]>> {
+        self.puts.iter().filter(|(at, _)| own.binary_search(at).is_ok()).map(|(_, key)| key.as_deref())
+    }
+}
+
 /// See the module.
 #[derive(Clone)]
 pub struct RowList {
@@ -58,8 +97,7 @@ pub struct RowList {
     /// It lies in one storage.
     pub range: Range<Vec<u8>>,
     pub rows: Rows,
-    pub tracked_after: Timestamp,
-    pub tracked_keys: u32,
+    pub tracked: Tracked,
     /// The number of a decision up to which none has changed the rows of the view.
     pub checked: Cell<u64>,
     /// The number of a write after which the range may have gained versions that the view does not see. `None` if it had some before.
@@ -74,13 +112,26 @@ impl RowList {
     }
 
     fn bytes(&self) -> usize {
-        let Rows { bytes, rows } = &self.rows;
-        size_of::<RowList>() + self.range.start.len() + self.range.end.len() + bytes.len() + size_of_val(&rows[..])
+        let (Rows { bytes, rows }, puts) = (&self.rows, &self.tracked.puts[..]);
+        let keys = puts.iter().flat_map(|(_, key)| key).chain([&self.range.start, &self.range.end, bytes]);
+        size_of::<RowList>() + size_of_val(&rows[..]) + size_of_val(puts) + keys.map(Vec::len).sum::<usize>()
     }
 
-    /// Whether a reader of its snapshot sees the same provisional versions, apart from the tracked ones.
+    /// Whether a reader of its snapshot sees the same provisional versions, apart from later ones whose keys are known.
     fn admits(&self, own: &[Timestamp]) -> bool {
-        own[..own.partition_point(|at| *at <= self.tracked_after)] == *self.view.own
+        let (earlier, later) = own.split_at(own.partition_point(|at| *at <= self.tracked.after));
+        *earlier == *self.view.own && self.tracked.keys_of(later).all(|key| key.is_some())
+    }
+
+    /// The list with the keys that a reader has put since, if it admits that reader. Only the reader knows their versions.
+    fn with_keys_of(self: &Rc<RowList>, own: &[Timestamp]) -> Rc<RowList> {
+        let mut list = self.clone();
+        for key in self.tracked.keys_of(own).flatten() {
+            if let Err(place) = list.rows.search(key) {
+                Rc::make_mut(&mut list).rows.insert(place, key, Timestamp::MIN);
+            }
+        }
+        list
     }
 
     /// False once its own transaction has rolled back or ended, or another has committed into its snapshot.
@@ -106,21 +157,14 @@ struct Entry {
 }
 
 impl Entry {
-    /// The range gains a version. False if that ends the list.
-    fn note_write(&mut self, key: &[u8], at: Timestamp, is_put: bool) -> bool {
+    /// The range gains a version of this key, or of unknown ones. False if that ends the list.
+    fn note_version(&mut self, at: Timestamp, key: Option<&[u8]>, is_put: bool) -> bool {
         if self.list.view.may_see(at) {
             return false;
-        } else if is_put
-            && at > self.list.tracked_after
-            && let Err(place) = self.list.rows.search(key)
-        {
-            let list = Rc::make_mut(&mut self.list);
-            match list.tracked_keys < TRACKED_KEYS_MAX {
-                true => list.rows.insert(place, key, Timestamp::MIN),
-                false => list.tracked_after = at,
-            }
-            list.tracked_keys = list.tracked_keys.saturating_add(1);
-            self.bytes = list.bytes();
+        }
+        if is_put && self.list.tracked.needs_keys_of(at) && key.is_none_or(|key| self.list.rows.search(key).is_err()) {
+            Rc::make_mut(&mut self.list).tracked.add(at, key);
+            self.bytes = self.list.bytes();
         }
         true
     }
@@ -152,7 +196,9 @@ impl RowLists {
         let (entries, provisional) = (self.entries.borrow(), self.retention.provisional.borrow());
         let mut lists = entries[places_of(&entries, view.snapshot)].iter().rev().map(|entry| &entry.list);
         let touches = |list: &RowList| list.range.start.as_slice() <= bound && bound <= list.range.end.as_slice();
-        lists.find(|list| touches(list) && list.admits(&view.own) && list.holds(&provisional)).cloned()
+        lists
+            .find(|list| touches(list) && list.admits(&view.own) && list.holds(&provisional))
+            .map(|list| list.with_keys_of(&view.own))
     }
 
     /// Adds a list in place of those of its reader that lie within it.
@@ -203,34 +249,31 @@ impl RowLists {
         if self.filter.get() & bit_of(storage.0.into()) != 0 {
             let mut entries = self.entries.borrow_mut();
             let first = if self.is_provisional(at) { 0 } else { entries.partition_point(|it| it.snapshot < at) };
-            let ends = |it: &mut Entry| it.storage == storage && it.list.has(key) && !it.note_write(key, at, is_put);
+            let ends =
+                |it: &mut Entry| it.storage == storage && it.list.has(key) && !it.note_version(at, Some(key), is_put);
             entries.extract_if(first.., ends).for_each(drop);
         }
     }
 
     /// The tree gains versions in bulk. `version` is their timestamp, if all have the same.
     pub fn note_load(&self, version: Option<Timestamp>, touches: impl Fn(&[u8], &[u8]) -> bool) {
-        self.retain(|list| {
-            match version {
-                _ if !touches(&list.range.start, &list.range.end) => {}
-                Some(at) if !list.view.may_see(at) => Rc::make_mut(list).tracked_after = list.tracked_after.max(at),
-                Some(_) | None => return false,
-            }
-            true
+        self.retain(|entry| {
+            !touches(&entry.list.range.start, &entry.list.range.end)
+                || version.is_some_and(|at| entry.note_version(at, None, true))
         });
     }
 
     /// Forgets the lists that a decision has ended, and those that no reader can ask for.
     pub fn forget_ended(&self) {
         let provisional = self.retention.provisional.borrow();
-        self.retain(|list| {
-            list.view.snapshot >= self.retention.horizon_of(&list.range.start) && list.holds(&provisional)
+        self.retain(|Entry { snapshot, list, .. }| {
+            *snapshot >= self.retention.horizon_of(&list.range.start) && list.holds(&provisional)
         });
     }
 
-    fn retain(&self, mut stays: impl FnMut(&mut Rc<RowList>) -> bool) {
+    fn retain(&self, stays: impl FnMut(&mut Entry) -> bool) {
         let mut entries = self.entries.borrow_mut();
-        entries.retain_mut(|entry| stays(&mut entry.list));
+        entries.retain_mut(stays);
         self.filter.set(entries.iter().fold(0, |filter, entry| filter | bit_of(entry.storage.0.into())));
     }
 }

@@ -106,7 +106,7 @@ fn a_list_outlasts_the_spills_and_commits_of_others() {
         for resolution in [Resolution::Open, Resolution::Committed(Timestamp(30))] {
             register(lsm, &[20, 21], resolution);
             let (rows, steps) = poll(lsm, &[], direction).await;
-            assert!(rows == 10 && steps <= 80, "{direction:?}: {rows} rows, {steps} steps");
+            assert!(rows == 10 && steps <= 11, "{direction:?}: {rows} rows, {steps} steps");
         }
     });
 }
@@ -115,6 +115,7 @@ fn a_list_outlasts_the_spills_and_commits_of_others() {
 fn a_poll_finds_what_its_transaction_has_spilled_or_rolled_back_since() {
     after_first_poll(async |env, lsm, direction| {
         churn(lsm, 101);
+        spill(lsm, (8..10_000).step_by(10), JOB, 199);
         spill(lsm, [505, 20_000].into_iter(), JOB, 200);
         let (rows, steps) = poll(lsm, &[200], direction).await;
         assert!(rows == 12 && steps <= 40, "{direction:?}: {rows} rows, {steps} steps");
@@ -199,4 +200,22 @@ fn a_scan_seeks_past_the_newer_versions_of_a_row() {
             lsm.close().await.unwrap();
         });
     }
+}
+
+/// The spill is stored with a timestamp before the snapshot, so a seek for the snapshot would find it again.
+#[test]
+fn a_scan_seeks_past_a_spill_that_has_committed_after_its_snapshot() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        lsm.engine().options.retention.horizon.set(Timestamp(1));
+        spill(&lsm, 0..3, JOB, 5);
+        lsm.flush().await.unwrap();
+        register(&lsm, &[5], Resolution::Committed(Timestamp(20)));
+        lsm.settle().await.unwrap();
+        assert!(lsm.engine().current().version.tables().any(|table| table.meta.stamp.is_some()), "the control");
+        write_rows(&lsm, 1, 0..3, None, 30);
+        let cursor = begin(&lsm, (SNAPSHOT, &[]), false, Direction::Forward);
+        assert_eq!(read(&lsm, cursor, 10).await, (0, 6));
+        lsm.close().await.unwrap();
+    });
 }
