@@ -78,9 +78,11 @@ impl Tracked {
         if key.is_none() {
             self.puts.retain(|(at, _)| *at != version);
         }
-        match self.puts.len() < TRACKED_PUTS_MAX {
-            true => self.puts.push((version, key.map(<[u8]>::to_vec))),
-            false => self.after = version,
+        if self.puts.len() < TRACKED_PUTS_MAX {
+            self.puts.push((version, key.map(<[u8]>::to_vec)));
+        } else {
+            self.after = version;
+            self.puts.retain(|(at, _)| *at > version);
         }
     }
 
@@ -249,9 +251,17 @@ impl RowLists {
         if self.filter.get() & bit_of(storage.0.into()) != 0 {
             let mut entries = self.entries.borrow_mut();
             let first = if self.is_provisional(at) { 0 } else { entries.partition_point(|it| it.snapshot < at) };
-            let ends =
-                |it: &mut Entry| it.storage == storage && it.list.has(key) && !it.note_version(at, Some(key), is_put);
+            let mut has_grown = false;
+            let ends = |it: &mut Entry| {
+                let bytes = it.bytes;
+                let ends = it.storage == storage && it.list.has(key) && !it.note_version(at, Some(key), is_put);
+                has_grown |= it.bytes > bytes;
+                ends
+            };
             entries.extract_if(first.., ends).for_each(drop);
+            if has_grown {
+                self.make_room(&mut entries);
+            }
         }
     }
 
@@ -269,6 +279,11 @@ impl RowLists {
         self.retain(|Entry { snapshot, list, .. }| {
             *snapshot >= self.retention.horizon_of(&list.range.start) && list.holds(&provisional)
         });
+    }
+
+    #[cfg(test)]
+    pub fn bytes(&self) -> usize {
+        self.entries.borrow().iter().map(|entry| entry.list.bytes()).sum()
     }
 
     fn retain(&self, stays: impl FnMut(&mut Entry) -> bool) {

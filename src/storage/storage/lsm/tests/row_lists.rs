@@ -5,6 +5,7 @@ use super::undecided::{load, register, spill};
 use super::{bulk_of, open, row_key, simulated, write_rows};
 use crate::base::time::Timestamp;
 use crate::env::Env;
+use crate::storage::log::LogPosition;
 use crate::storage::lsm::{Cursor, Direction, Lsm, Options, Resolution, View};
 use std::{ops::Bound, time::Duration};
 
@@ -217,5 +218,64 @@ fn a_scan_seeks_past_a_spill_that_has_committed_after_its_snapshot() {
         let cursor = begin(&lsm, (SNAPSHOT, &[]), false, Direction::Forward);
         assert_eq!(read(&lsm, cursor, 10).await, (0, 6));
         lsm.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_poll_finds_its_own_spill_behind_more_spills_of_others_than_a_list_tracks() {
+    after_first_poll(async |_, lsm, direction| {
+        (100..170).for_each(|version| spill(lsm, [10 * version + 1].into_iter(), JOB, version));
+        spill(lsm, [5005].into_iter(), JOB, 200);
+        assert_eq!(poll(lsm, &[200], direction).await.0, 11);
+    });
+}
+
+#[test]
+fn a_short_poll_keeps_the_later_writes_of_its_transaction_in_the_rest_of_the_list() {
+    after_first_poll(async |_, lsm, direction| {
+        spill(lsm, [5000].into_iter(), None, 200);
+        assert_eq!(read(lsm, begin(lsm, (SNAPSHOT, &[200]), true, direction), 1).await.0, 1);
+        write_rows(lsm, 1, 505..506, JOB, 201);
+        assert_eq!(poll(lsm, &[200], direction).await.0, 9);
+    });
+}
+
+#[test]
+fn a_list_ends_before_the_rows_that_its_scan_has_not_recorded() {
+    for (direction, takes_segments) in DIRECTIONS.map(|it| (it, false)).into_iter().chain([(Direction::Forward, true)])
+    {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options { block_bytes: 500, ..Options::new("/lsm", 64 << 20) }).await;
+            let jobs = if takes_segments { 120 } else { 300 };
+            write_rows(&lsm, 1, 0..jobs, JOB, 2);
+            lsm.flush().await.unwrap();
+            let (mut cursor, mut segments) = (begin(&lsm, (SNAPSHOT, &[]), true, direction), 0);
+            while cursor.next().await.unwrap() {
+                if takes_segments && cursor.is_at_segment() {
+                    segments += cursor.take_new_segment().await.map(|_| 1).unwrap();
+                }
+            }
+            assert_eq!(segments > 0, takes_segments, "the control");
+            drop(cursor);
+            write_rows(&lsm, 1, 0..jobs, None, 20);
+            assert_eq!(poll(&lsm, &[], direction).await.0, jobs as usize);
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn the_spilled_keys_that_lists_track_count_towards_their_memory() {
+    after_first_poll(async |_, lsm, direction| {
+        for snapshot in SNAPSHOT + 1..200 {
+            read(lsm, begin(lsm, (snapshot, &[]), true, direction), usize::MAX).await;
+        }
+        register(lsm, &[300], Resolution::Open);
+        for row in 0..20 {
+            let key = [row_key(1, row), vec![0; 2000]].concat();
+            lsm.apply([(&key[..], JOB)], Timestamp(300), LogPosition(300));
+        }
+        let bytes = lsm.engine().cleanup.gaps.row_lists.bytes();
+        assert!((128 << 10..=256 << 10).contains(&bytes), "{bytes}");
     });
 }
