@@ -55,7 +55,7 @@ impl Listing {
         if range.is_empty() || storage_of(&range.start) != storage_of(&range.end) || view.snapshot == Timestamp::MAX {
             return None;
         }
-        let known = gaps.row_lists.find(view, if forward { &range.start } else { &range.end });
+        let known = gaps.row_lists.find(view, &range, forward);
         let has_more_own = known.as_ref().is_some_and(|known| known.view.own.len() < view.own.len());
         let own = view.own.last().copied().filter(|_| has_more_own).unwrap_or(Timestamp::MIN);
         let has_newer = known.as_ref().is_some_and(|known| {
@@ -164,7 +164,7 @@ impl Listing {
         let own = list.view.own.last().copied().unwrap_or(Timestamp::MIN);
         list.tracked = Tracked::after(own.max(provisional.newest()));
         let mut has_left = false;
-        if let Some(known) = self.known {
+        if let Some(known) = self.known.filter(|known| known.touches(&list.range)) {
             let far = if self.forward { &known.range.end } else { &known.range.start };
             has_left = !has_ended && list.range.start < *far && *far < list.range.end;
             list.is_needed |= known.is_needed;

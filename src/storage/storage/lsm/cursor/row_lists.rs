@@ -113,6 +113,11 @@ impl RowList {
         self.range.start.as_slice() <= key && key < self.range.end.as_slice()
     }
 
+    /// Whether no key lies between its range and the other.
+    pub fn touches(&self, other: &Range<Vec<u8>>) -> bool {
+        self.range.start <= other.end && other.start <= self.range.end
+    }
+
     fn bytes(&self) -> usize {
         let (Rows { bytes, rows }, puts) = (&self.rows, &self.tracked.puts[..]);
         let keys = puts.iter().flat_map(|(_, key)| key).chain([&self.range.start, &self.range.end, bytes]);
@@ -193,14 +198,17 @@ impl RowLists {
         RowLists { retention, ..RowLists::default() }
     }
 
-    /// The list for a view that begins at or before a bound and ends at or behind it.
-    pub fn find(&self, view: &View, bound: &[u8]) -> Option<Rc<RowList>> {
+    /// The first list for a view that a scan of this range comes to. The bound of a poll may rise with the clock.
+    pub fn find(&self, view: &View, range: &Range<Vec<u8>>, forward: bool) -> Option<Rc<RowList>> {
         let (entries, provisional) = (self.entries.borrow(), self.retention.provisional.borrow());
-        let mut lists = entries[places_of(&entries, view.snapshot)].iter().rev().map(|entry| &entry.list);
-        let touches = |list: &RowList| list.range.start.as_slice() <= bound && bound <= list.range.end.as_slice();
-        lists
-            .find(|list| touches(list) && list.admits(&view.own) && list.holds(&provisional))
-            .map(|list| list.with_keys_of(&view.own))
+        let lists = entries[places_of(&entries, view.snapshot)].iter().map(|entry| &entry.list);
+        let lists = lists.filter(|list| list.touches(range) && list.admits(&view.own) && list.holds(&provisional));
+        // Of those that it comes to at once, it takes the last that was added.
+        let first = match forward {
+            true => lists.rev().min_by_key(|list| (&list.range.start).max(&range.start)),
+            false => lists.max_by_key(|list| (&list.range.end).min(&range.end)),
+        };
+        first.map(|list| list.with_keys_of(&view.own))
     }
 
     /// Adds a list in place of those of its reader that lie within it.

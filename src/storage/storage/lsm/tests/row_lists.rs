@@ -279,3 +279,25 @@ fn the_spilled_keys_that_lists_track_count_towards_their_memory() {
         assert!((128 << 10..=256 << 10).contains(&bytes), "{bytes}");
     });
 }
+
+#[test]
+fn a_poll_that_starts_outside_its_list_follows_it() {
+    for direction in DIRECTIONS {
+        simulated(|env| async move {
+            let lsm = queue(&env).await;
+            for round in 0..20 {
+                let (first, end) = (row_key(1, 1500 - round), row_key(1, 8500 + round));
+                let (range, view) = ((Bound::Included(first), Bound::Excluded(end)), View::at(Timestamp(SNAPSHOT)));
+                let (rows, steps) = read(&lsm, lsm.cursor_for((view, true), range, direction), 10).await;
+                assert!(rows == 7 && (round == 0 || steps <= 12), "{direction:?}, {round}: {steps} steps");
+                churn(&lsm, 101 + 2 * round);
+            }
+            // This one ends before it comes to the list, and must not take the rows between for absent.
+            for (limit, rows) in [(1, 1), (20, 10)] {
+                write_rows(&lsm, 1, 1..10_000, Some(b"taken"), 200 + limit as u64);
+                assert_eq!(read(&lsm, begin(&lsm, (SNAPSHOT, &[]), true, direction), limit).await.0, rows);
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
