@@ -225,7 +225,11 @@ impl Gaps {
             let Some(at) = index.find(key) else { continue };
             let (part, mut has_split) = (index.gaps[at].bytes() + 2 * key.len(), false);
             match undecided {
-                None => index.cut(at, key),
+                None => {
+                    // Both parts have the condition, and no scan joins them again.
+                    has_condition |= index.gaps[at].condition.is_some();
+                    index.cut(at, key);
+                }
                 Some(version) => {
                     has_split = index.note_undecided(at, key, *version, may_split);
                     has_condition |= has_split || !may_split;
@@ -242,11 +246,7 @@ impl Gaps {
         self.conditions.update(|conditions| conditions + 1);
         if self.conditions.get() >= CONDITIONS_MAX {
             self.conditions.set(0);
-            self.layers
-                .borrow_mut()
-                .all()
-                .flat_map(|layer| layer.indexes.values_mut())
-                .for_each(IndexGaps::join_undecided);
+            self.layers.borrow_mut().all().for_each(Layer::join_undecided);
         }
     }
 

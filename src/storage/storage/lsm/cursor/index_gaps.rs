@@ -6,7 +6,11 @@
 use super::undecided::{Condition, Undecided, serves};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::{head::common_bytes, retention::Provisional};
-use std::{cmp::Ordering, ops::Range, rc::Rc};
+use std::{
+    cmp::{Ordering, Reverse},
+    ops::Range,
+    rc::Rc,
+};
 
 /// Up to so many adjacent gaps stay apart. One joined gap would be too new for a reader that is a single delete behind.
 const CHAIN_MAX: usize = 12;
@@ -101,10 +105,18 @@ impl Gap {
         self.condition = Some(Condition::new(versions.with(known), &[]));
     }
 
-    /// Extends it over the adjacent gap behind it. Neither may be private.
+    /// Whether one condition can stand for both of theirs.
+    fn may_join(&self, other: &Gap) -> bool {
+        let mut both = self.condition.iter().zip(&other.condition);
+        both.all(|(own, other)| own.is_shared() && other.is_shared() || own.is_like(other))
+    }
+
+    /// Extends it over the adjacent gap behind it. A private one must have a like condition or none behind it.
     fn join(&mut self, next: Gap) {
-        if let Some(condition) = next.condition {
-            self.add_undecided(condition.versions);
+        match (&mut self.condition, next.condition) {
+            (Some(own), Some(other)) if own.is_like(&other) => own.versions = own.versions.with(Some(other.versions)),
+            (_, Some(other)) => self.add_undecided(other.versions),
+            (_, None) => {}
         }
         self.since.snapshot = self.since.snapshot.max(next.since.snapshot);
         self.since.state = self.since.state.max(next.since.state);
@@ -201,15 +213,20 @@ impl IndexGaps {
         true
     }
 
-    /// In each chain, joins the gaps with shared conditions and all between them.
+    /// In each chain, joins the gaps with conditions and all between them. The newest stay apart, as for [`CHAIN_MAX`].
     pub fn join_undecided(&mut self) {
+        let mut times = Vec::from_iter(self.gaps.iter().map(|gap| Reverse(gap.since.snapshot)));
+        let place = CHAIN_MAX.min(times.len().saturating_sub(1));
+        let newest = (!times.is_empty()).then(|| times.select_nth_unstable(place).1.0);
         let mut first = None;
         for gap in std::mem::take(&mut self.gaps) {
-            let (is_private, has_condition) = (gap.is_private(), gap.condition.is_some());
+            let (is_new, has_condition) = (Some(gap.since.snapshot) > newest, gap.condition.is_some());
             self.gaps.push(gap);
             let last = self.gaps.len() - 1;
-            first = first.filter(|_| !is_private && self.is_adjacent(last));
-            if has_condition && !is_private {
+            first = first.filter(|first: &usize| {
+                !is_new && self.is_adjacent(last) && self.gaps[*first].may_join(&self.gaps[last])
+            });
+            if has_condition && !is_new {
                 let first = *first.get_or_insert(last);
                 self.gaps.split_off(first + 1).into_iter().for_each(|next| self.gaps[first].join(next));
             }

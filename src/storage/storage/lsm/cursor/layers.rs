@@ -46,10 +46,18 @@ impl Layer {
         self.bytes += bytes;
         if self.bytes > BYTES_MAX {
             self.retain(|_| true);
+            if self.bytes > BYTES_MAX / 4 * 3 && self.gaps().any(|gap| gap.condition.is_some()) {
+                self.join_undecided();
+                self.retain(|_| true);
+            }
             while self.bytes > BYTES_MAX / 4 * 3 && self.gaps().nth(KEPT_GAPS).is_some() {
                 self.evict();
             }
         }
+    }
+
+    pub fn join_undecided(&mut self) {
+        self.indexes.values_mut().for_each(IndexGaps::join_undecided);
     }
 
     /// Forgets the quarter that is worth least.

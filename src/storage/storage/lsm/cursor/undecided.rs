@@ -75,6 +75,12 @@ impl Condition {
         self.own.is_some()
     }
 
+    /// Whether both admit the same readers, as the parts of one gap do.
+    pub fn is_like(&self, other: &Condition) -> bool {
+        let terms = |it: &Condition| (it.versions.oldest, it.versions.newest, it.versions.has_seen, it.own);
+        terms(self) == terms(other)
+    }
+
     /// Whether a reader with these provisional versions sees the same ones.
     fn admits(&self, own: &[Timestamp]) -> bool {
         self.versions.own(own).map_or(self.is_shared(), |own| Some(own) == self.own)

@@ -5,7 +5,7 @@ use super::{bulk_of, open, row_key, simulated, write_rows};
 use crate::base::time::Timestamp;
 use crate::env::Env;
 use crate::storage::log::LogPosition;
-use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View};
+use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View, head::head_of};
 use std::{ops::Bound, time::Duration};
 
 pub fn register(lsm: &Lsm, versions: &[u64], resolution: Resolution) {
@@ -33,7 +33,11 @@ pub async fn load(env: &Env, lsm: &Lsm, rows: impl Iterator<Item = u64>, version
 
 /// The rows that a transaction with these versions finds, its steps, and whether it has passed versions that it does not see.
 pub async fn scan_as(lsm: &Lsm, own: &[u64], direction: Direction) -> (usize, u64, bool) {
-    let view = View { snapshot: Timestamp(4), own: own.iter().copied().map(Timestamp).collect() };
+    scan_at(lsm, 4, own, direction).await
+}
+
+async fn scan_at(lsm: &Lsm, snapshot: u64, own: &[u64], direction: Direction) -> (usize, u64, bool) {
+    let view = View { snapshot: Timestamp(snapshot), own: own.iter().copied().map(Timestamp).collect() };
     let (before, mut rows) = (lsm.statistics().skipped_entries, 0);
     let mut cursor =
         lsm.cursor(view, (Bound::Included(row_key(1, 0)), Bound::Excluded(row_key(1, 1 << 40))), direction);
@@ -334,4 +338,34 @@ fn the_old_versions_under_an_undecided_one_get_no_gap_that_outlasts_it() {
         assert_eq!(cost(&lsm, 61, Direction::Forward).await.0, 1);
         lsm.close().await.unwrap();
     });
+}
+
+/// Each such job divides a gap with a condition. Without joins the parts would fill the memory, and be evicted.
+#[test]
+fn jobs_that_come_and_go_among_the_writes_of_an_open_transaction_leave_its_gaps() {
+    let cases = [(&[][..], 1), (&[], 1000), (&[10, 12], 1), (&[10, 12], 1000)];
+    for ((own, padding), direction) in cases.into_iter().flat_map(|case| DIRECTIONS.map(|it| (case, it))) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            write_rows(&lsm, 1, if own.is_empty() { 1000 } else { 0 }..1001, Some(b"job"), 2);
+            for (version, rows, known) in [(10, 0..500, 1), (12, 500..1000, 2)] {
+                spill(&lsm, rows, own.is_empty().then_some(b"job"), version);
+                assert!(scan_as(&lsm, own.get(..known).unwrap_or_default(), direction).await.1 >= 500, "the control");
+            }
+            for job in 0..3000_u64 {
+                let (key, at) =
+                    ([row_key(1, job * 337 % 1000), job.to_be_bytes().repeat(padding / 8 + 1)].concat(), 20 + 2 * job);
+                lsm.apply([(&key[..], Some(&b"job"[..]))], Timestamp(at), LogPosition(at));
+                lsm.apply([(&key[..], None)], Timestamp(at + 1), LogPosition(at + 1));
+                for snapshot in [at + 1, at - 1] {
+                    let (rows, steps, _) = scan_at(&lsm, snapshot, own, direction).await;
+                    assert!(rows == 1 && steps <= 10, "{own:?}, {padding}, {direction:?}, {job}: {steps} steps");
+                }
+                let shared = lsm.engine().cleanup.gaps.count_in(head_of(&key, 0));
+                assert!(!own.is_empty() || shared < 600, "every poll follows {shared} gaps");
+            }
+            assert_eq!(scan_at(&lsm, 10_000, &[10], direction).await.0, 501);
+            lsm.close().await.unwrap();
+        });
+    }
 }
