@@ -51,6 +51,8 @@ pub struct Gaps {
     filter: Cell<u64>,
     /// The gaps that have gained a condition since those were last joined, and may still have it.
     conditions: Cell<usize>,
+    /// The keys of the last batch of undecided versions that have got gaps of their own.
+    split_keys: Cell<usize>,
     pub trace: Trace,
     pub piles: Piles,
     pub row_lists: RowLists,
@@ -193,7 +195,7 @@ impl Gaps {
     #[inline]
     pub fn note_batch(&self, version: Timestamp) -> Option<Undecided> {
         self.piles.note_versions(version);
-        if self.is_empty() { None } else { self.undecided(version) }
+        if self.is_empty() { None } else { self.undecided(version).inspect(|_| self.split_keys.set(0)) }
     }
 
     /// A key of that batch is written.
@@ -215,8 +217,8 @@ impl Gaps {
                 self.retain(|_| true);
             }
         }
-        // The last write before a join extends its gap, so that the later ones of a large statement find their version there.
-        let (may_split, mut has_condition) = (self.conditions.get() + 1 < CONDITIONS_MAX, false);
+        // The later writes of a large statement add their version to whole gaps, which costs less.
+        let (may_split, mut has_condition) = (self.split_keys.get() < CONDITIONS_MAX, false);
         for layer in self.layers.borrow_mut().all() {
             let Some(index) = layer.indexes.get_mut(&head_of(key, 0)) else { continue };
             self.idle_scans.set(0);
@@ -232,12 +234,13 @@ impl Gaps {
                 }
                 Some(version) => {
                     has_split = index.note_undecided(at, key, *version, may_split);
-                    has_condition |= has_split || !may_split;
+                    has_condition |= has_split;
                 }
             }
             layer.grow(if has_split { 3 * part } else { part });
         }
         if has_condition {
+            self.split_keys.update(|keys| keys + 1);
             self.count_condition();
         }
     }
@@ -250,10 +253,10 @@ impl Gaps {
         }
     }
 
-    /// Adds a gap that a reader with this owner has found.
-    pub fn add(&self, gap: Gap, owner: Option<Timestamp>) {
+    /// Adds a gap that this reader has found, or a margin.
+    pub fn add(&self, gap: Gap, reader: Option<&Reader>) {
         let (index, has_condition) = (head_of(&gap.start, 0), gap.condition.is_some());
-        self.layers.borrow_mut().add(gap, owner, &self.retention.provisional.borrow());
+        self.layers.borrow_mut().add(gap, reader, &self.retention.provisional.borrow());
         if has_condition {
             self.count_condition();
         }
@@ -267,12 +270,12 @@ impl Gaps {
         &self,
         found: impl Iterator<Item = Gap>,
         missed: impl Iterator<Item = &'a [u8]>,
-        owner: Option<Timestamp>,
+        reader: &Reader,
     ) {
         let (mut missed, provisional) = (missed.peekable(), self.retention.provisional.borrow());
         let found = found.filter_map(|mut gap| holds(&mut gap.condition, &provisional).then_some(gap));
         if missed.peek().is_none() {
-            return found.for_each(|gap| self.add(gap, owner));
+            return found.for_each(|gap| self.add(gap, Some(reader)));
         }
         let mut own = IndexGaps::default();
         found.for_each(|gap| own.add(gap));
@@ -281,7 +284,7 @@ impl Gaps {
                 own.cut(at, key);
             }
         }
-        own.gaps.into_iter().for_each(|gap| self.add(gap, owner));
+        own.gaps.into_iter().for_each(|gap| self.add(gap, Some(reader)));
     }
 
     /// A short scan has met entries in the gap that has this key. Tells whether the gap begins there and lacks a margin.

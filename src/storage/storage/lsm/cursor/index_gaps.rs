@@ -6,14 +6,12 @@
 use super::undecided::{Condition, Undecided, serves};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::{head::common_bytes, retention::Provisional};
-use std::{
-    cmp::{Ordering, Reverse},
-    ops::Range,
-    rc::Rc,
-};
+use std::{cmp::Ordering, ops::Range, rc::Rc};
 
 /// Up to so many adjacent gaps stay apart. One joined gap would be too new for a reader that is a single delete behind.
 const CHAIN_MAX: usize = 12;
+/// So many gaps with the newest undecided versions stay apart. Their commit would end the whole gap of an idle transaction.
+const NEW_CONDITIONS_MAX: usize = 32;
 /// After so many splits without a scan, a write keeps only one side of a gap, so that refilling a table stays cheap.
 const SPLITS_MAX: u32 = 256;
 /// The assumed entries of the narrow side of a split.
@@ -105,19 +103,8 @@ impl Gap {
         self.condition = Some(Condition::new(versions.with(known), &[]));
     }
 
-    /// Whether one condition can stand for both of theirs.
-    fn may_join(&self, other: &Gap) -> bool {
-        let mut both = self.condition.iter().zip(&other.condition);
-        both.all(|(own, other)| own.is_shared() && other.is_shared() || own.is_like(other))
-    }
-
-    /// Extends it over the adjacent gap behind it. A private one must have a like condition or none behind it.
+    /// Extends it over the adjacent gap behind it. Its condition must stand for both.
     fn join(&mut self, next: Gap) {
-        match (&mut self.condition, next.condition) {
-            (Some(own), Some(other)) if own.is_like(&other) => own.versions = own.versions.with(Some(other.versions)),
-            (_, Some(other)) => self.add_undecided(other.versions),
-            (_, None) => {}
-        }
         self.since.snapshot = self.since.snapshot.max(next.since.snapshot);
         self.since.state = self.since.state.max(next.since.state);
         self.is_met |= next.is_met;
@@ -213,22 +200,24 @@ impl IndexGaps {
         true
     }
 
-    /// In each chain, joins the gaps with conditions and all between them. The newest stay apart, as for [`CHAIN_MAX`].
-    pub fn join_undecided(&mut self) {
-        let mut times = Vec::from_iter(self.gaps.iter().map(|gap| Reverse(gap.since.snapshot)));
-        let place = CHAIN_MAX.min(times.len().saturating_sub(1));
-        let newest = (!times.is_empty()).then(|| times.select_nth_unstable(place).1.0);
-        let mut first = None;
+    /// In each chain, joins the gaps with conditions and all between them; see [`Condition::joined`]. The newest stay apart.
+    pub fn join_undecided(&mut self, own: &[Timestamp]) {
+        let written = |gap: &Gap| gap.condition.as_ref().map(|condition| condition.versions.newest);
+        let last_since = newest_but(CHAIN_MAX, self.gaps.iter().map(|gap| gap.since.snapshot));
+        let last_written = newest_but(NEW_CONDITIONS_MAX, self.gaps.iter().filter_map(written));
+        let mut first: Option<usize> = None;
         for gap in std::mem::take(&mut self.gaps) {
-            let (is_new, has_condition) = (Some(gap.since.snapshot) > newest, gap.condition.is_some());
+            let is_new = Some(gap.since.snapshot) > last_since || written(&gap) > last_written;
             self.gaps.push(gap);
             let last = self.gaps.len() - 1;
-            first = first.filter(|first: &usize| {
-                !is_new && self.is_adjacent(last) && self.gaps[*first].may_join(&self.gaps[last])
-            });
-            if has_condition && !is_new {
-                let first = *first.get_or_insert(last);
-                self.gaps.split_off(first + 1).into_iter().for_each(|next| self.gaps[first].join(next));
+            first = first.filter(|_| !is_new && self.is_adjacent(last));
+            let Some(condition) = self.gaps[last].condition.as_ref().filter(|_| !is_new) else { continue };
+            match first.and_then(|first| Some((first, self.gaps[first].condition.as_ref()?.joined(condition, own)?))) {
+                Some((first, condition)) => {
+                    self.gaps[first].condition = Some(condition);
+                    self.gaps.split_off(first + 1).into_iter().for_each(|next| self.gaps[first].join(next));
+                }
+                None => first = Some(last),
             }
         }
     }
@@ -324,6 +313,13 @@ impl IndexGaps {
             to -= 1;
         }
     }
+}
+
+/// The newest time without so many, or the oldest if there are no more.
+fn newest_but(count: usize, times: impl Iterator<Item = Timestamp>) -> Option<Timestamp> {
+    let mut times = Vec::from_iter(times);
+    let place = times.len().checked_sub(1)?.saturating_sub(count);
+    Some(*times.select_nth_unstable(place).1)
 }
 
 /// The first of the two neighbours to join, if there are too many. A reader between their times loses the older one, which matters the

@@ -5,10 +5,11 @@
 //!
 //! Invariant: every layer gets every write. So any layer is right for any reader, and the choice only saves steps.
 
-use super::index_gaps::{Gap, IndexGaps};
+use super::index_gaps::{Gap, IndexGaps, Reader};
 use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::retention::{Provisional, Resolution};
+use std::rc::Rc;
 
 /// The memory of one layer.
 pub const BYTES_MAX: usize = 256 << 10;
@@ -23,6 +24,8 @@ pub struct Layer {
     pub indexes: HashMap<u64, IndexGaps>,
     /// At least their memory: it is only counted exactly when it passes the bound.
     pub bytes: usize,
+    /// The provisional versions of its transaction, when that last added a gap. The shared layer has none.
+    own: Rc<[Timestamp]>,
 }
 
 impl Layer {
@@ -57,7 +60,7 @@ impl Layer {
     }
 
     pub fn join_undecided(&mut self) {
-        self.indexes.values_mut().for_each(IndexGaps::join_undecided);
+        self.indexes.values_mut().for_each(|index| index.join_undecided(&self.own));
     }
 
     /// Forgets the quarter that is worth least.
@@ -104,13 +107,16 @@ impl Layers {
         own.and_then(|(_, layer)| layer.indexes.get_mut(&name)).or_else(|| self.shared.indexes.get_mut(&name))
     }
 
-    /// Adds a gap that a reader with this owner has found.
-    pub fn add(&mut self, gap: Gap, owner: Option<Timestamp>, provisional: &Provisional) {
-        let (name, mut is_kept) = (head_of(&gap.start, 0), false);
+    /// Adds a gap that this reader has found, or a margin.
+    pub fn add(&mut self, gap: Gap, reader: Option<&Reader>, provisional: &Provisional) {
+        let (name, owner, mut is_kept) = (head_of(&gap.start, 0), reader.and_then(Reader::owner), false);
         if let Some(owner) = owner.filter(|_| gap.condition.as_ref().is_some_and(|condition| condition.has_own())) {
             self.copy(name, owner, provisional);
         }
         for (other, layer) in &mut self.own {
+            if let Some(reader) = reader.filter(|_| Some(*other) == owner) {
+                layer.own = reader.own.clone();
+            }
             if (gap.condition.is_none() || Some(*other) == owner) && layer.indexes.contains_key(&name) {
                 layer.add(name, gap.clone());
                 is_kept = true;

@@ -305,7 +305,7 @@ impl Survey {
         let entries = runs.finished.iter().map(|run| run.entries).sum();
         let Some(first) = self.first_missed(&gaps.trace, active, starts, entries) else { return false };
         let missed = active.since(first).map(|written| written.key);
-        gaps.add_found(new.iter().map(|run| runs.gap_of(run, &self.reader)).chain(margin), missed, self.reader.owner());
+        gaps.add_found(new.iter().map(|run| runs.gap_of(run, &self.reader)).chain(margin), missed, &self.reader);
         runs.recorded = runs.finished.len();
         true
     }

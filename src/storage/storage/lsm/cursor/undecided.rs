@@ -13,7 +13,7 @@ const VERSIONS_LOOKED_AT: usize = 1024;
 #[derive(Clone, Copy)]
 pub struct Undecided {
     oldest: Timestamp,
-    newest: Timestamp,
+    pub newest: Timestamp,
     /// The number of a decision up to which none was committed.
     checked: u64,
     /// Some are deletes of the reader's own transaction, and some are not.
@@ -75,10 +75,10 @@ impl Condition {
         self.own.is_some()
     }
 
-    /// Whether both admit the same readers, as the parts of one gap do.
-    pub fn is_like(&self, other: &Condition) -> bool {
-        let terms = |it: &Condition| (it.versions.oldest, it.versions.newest, it.versions.has_seen, it.own);
-        terms(self) == terms(other)
+    /// One that stands for both, if they have a reader in common: that with the versions `own`, or those without any.
+    pub fn joined(&self, other: &Condition, own: &[Timestamp]) -> Option<Box<Condition>> {
+        let own = [own, &[]].into_iter().find(|own| self.admits(own) && other.admits(own))?;
+        Some(Condition::new(self.versions.with(Some(other.versions)), own))
     }
 
     /// Whether a reader with these provisional versions sees the same ones.

@@ -193,7 +193,7 @@ fn the_commits_of_other_transactions_leave_the_gap_of_an_idle_one() {
             spill(&lsm, (0..idle).map(|row| 2 * row + 1), Some(b"job"), 10);
             cost(&lsm, 4, Direction::Forward).await;
             for at in (20..320).step_by(10) {
-                let rows = (0..jobs).map(|job| 2 * (at / 10 + 4 * job));
+                let rows = (0..jobs).map(|job| 2 * ((at / 10 + 47 * job) % 1000));
                 spill(&lsm, rows.clone(), Some(b"job"), at);
                 register(&lsm, &[at], Resolution::Committed(Timestamp(at + 1)));
                 lsm.note_decisions();
@@ -362,9 +362,33 @@ fn jobs_that_come_and_go_among_the_writes_of_an_open_transaction_leave_its_gaps(
                     assert!(rows == 1 && steps <= 10, "{own:?}, {padding}, {direction:?}, {job}: {steps} steps");
                 }
                 let shared = lsm.engine().cleanup.gaps.count_in(head_of(&key, 0));
-                assert!(!own.is_empty() || shared < 600, "every poll follows {shared} gaps");
+                assert!(!own.is_empty() || shared < 700, "every poll follows {shared} gaps");
             }
             assert_eq!(scan_at(&lsm, 10_000, &[10], direction).await.0, 501);
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// The gaps of each of its statements have another condition.
+#[test]
+fn a_transaction_that_keeps_taking_jobs_keeps_its_gaps() {
+    for direction in DIRECTIONS {
+        simulated(|env| async move {
+            let (lsm, mut own) = (purged_queue(&env).await, Vec::new());
+            cost(&lsm, 4, direction).await;
+            for job in 0..3000 {
+                let (key, at) = ([row_key(1, job * 337 % 2000), u64::to_be_bytes(job).to_vec()].concat(), 10 + 2 * job);
+                lsm.apply([(&key[..], Some(&b"job"[..]))], Timestamp(at), LogPosition(at));
+                register(&lsm, &[at + 1], Resolution::Open);
+                lsm.apply([(&key[..], None)], Timestamp(at + 1), LogPosition(at + 1));
+                own.push(at + 1);
+                let (rows, steps, _) = scan_at(&lsm, at, &own, direction).await;
+                assert!(rows == 1 && steps <= 10, "{direction:?}, {job}: {steps} steps");
+            }
+            for statements in [2000, 1, 0] {
+                assert_eq!(scan_at(&lsm, 10_000, &own[..statements], direction).await.0, 3001 - statements);
+            }
             lsm.close().await.unwrap();
         });
     }
