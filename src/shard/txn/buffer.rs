@@ -6,6 +6,7 @@
 //!
 //! Invariant: the versions of a key stand in rising statement order, one per statement. Start with [`Buffer::put`].
 
+use super::empty_ranges::EmptyRanges;
 use crate::base::steps;
 use std::{
     borrow::Borrow,
@@ -71,6 +72,11 @@ pub enum Own<'a> {
 pub struct Buffer {
     entries: BTreeMap<Key, Entry>,
     bytes: usize,
+    /// Counts the writes of values and the rollbacks, which may both give the transaction a row.
+    revision: u64,
+    /// The last statement that has written a value.
+    last_writer: u32,
+    empty_ranges: EmptyRanges,
 }
 
 /// Bytes that an entry takes besides its key and values.
@@ -92,7 +98,6 @@ impl Buffer {
     }
 
     /// How many keys are written.
-    #[cfg(test)]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -105,6 +110,12 @@ impl Buffer {
     /// Writes a key in a statement. `insert` says whether nothing may live there when the transaction commits; it counts
     /// only for the transaction's first write of the key.
     pub fn put(&mut self, key: Vec<u8>, value: Option<Vec<u8>>, insert: bool, statement: u32) {
+        if value.is_some() {
+            (self.revision, self.last_writer) = (self.revision + 1, self.last_writer.max(statement));
+            if !self.empty_ranges.is_empty() {
+                self.with_empty_ranges(|ranges, buffer| ranges.cut(&key, buffer));
+            }
+        }
         let version = Version { statement, value };
         self.bytes += cost(&version);
         match self.entries.entry(Key::new(key)) {
@@ -122,6 +133,19 @@ impl Buffer {
                 }
             }
         }
+    }
+
+    /// A number that changes whenever the transaction may have gained a row. `None` if it has values that this statement does not see.
+    pub fn revision_seen_by(&self, statement: u32) -> Option<u64> {
+        (self.last_writer < statement).then_some(self.revision)
+    }
+
+    /// Lends out the empty ranges together with the keys that bound them.
+    pub fn with_empty_ranges<T>(&mut self, work: impl FnOnce(&mut EmptyRanges, &Buffer) -> T) -> T {
+        let mut ranges = std::mem::take(&mut self.empty_ranges);
+        let result = work(&mut ranges, self);
+        self.empty_ranges = ranges;
+        result
     }
 
     /// The newest write of a key, the running statement's included: what an insert is checked against.
@@ -160,13 +184,24 @@ impl Buffer {
     /// Forgets the writes of some statements.
     pub fn rollback(&mut self, statements: &RangeInclusive<u32>) {
         steps::count(self.entries.len());
+        let bytes = self.bytes;
         self.entries.retain(|key, entry| entry.rollback(&key.bytes, statements, &mut self.bytes));
+        self.note_rollback(bytes);
     }
 
     /// The same for one key.
     pub fn rollback_key(&mut self, key: &[u8], statements: &RangeInclusive<u32>) {
+        let bytes = self.bytes;
         if self.entries.get_mut(key).is_some_and(|entry| !entry.rollback(key, statements, &mut self.bytes)) {
             self.entries.remove(key);
+        }
+        self.note_rollback(bytes);
+    }
+
+    /// Every version takes memory, so a rollback that has freed none has changed nothing.
+    fn note_rollback(&mut self, bytes_before: usize) {
+        if self.bytes < bytes_before {
+            (self.revision, self.empty_ranges) = (self.revision + 1, EmptyRanges::default());
         }
     }
 
@@ -249,7 +284,7 @@ fn own(version: &Version) -> Own<'_> {
 }
 
 /// Whether a range can hold nothing; `BTreeMap::range` panics on some of these.
-fn is_empty_range(range: (Bound<&[u8]>, Bound<&[u8]>)) -> bool {
+pub fn is_empty_range(range: (Bound<&[u8]>, Bound<&[u8]>)) -> bool {
     match range {
         (Bound::Excluded(start), Bound::Excluded(end)) => start >= end,
         (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => start > end,

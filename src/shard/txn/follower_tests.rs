@@ -70,9 +70,18 @@ fn tree(dir: &str) -> lsm::Options {
 }
 
 pub(super) async fn replica_with(env: &Env, dir: &str, sequencer: Sequencer) -> (Common, Follower) {
+    replica_of(env, dir, sequencer, 2 << 10).await
+}
+
+pub(super) async fn replica_of(
+    env: &Env,
+    dir: &str,
+    sequencer: Sequencer,
+    buffer_bytes_max: usize,
+) -> (Common, Follower) {
     let sequencer = Arc::new(sequencer);
     let follower = Follower::open(env, tree(dir), sequencer.clone()).await.unwrap();
-    let options = Options { buffer_bytes_max: 2 << 10, ..Options::default() };
+    let options = Options { buffer_bytes_max, ..Options::default() };
     (Common::new(env.clone(), ShardId(0), options, sequencer, Arc::new(Catalog::bootstrap(1))), follower)
 }
 

@@ -49,6 +49,9 @@ mod delete_range;
 pub(crate) mod deletions;
 mod demand;
 mod drain;
+#[cfg(test)]
+mod empty_range_tests;
+mod empty_ranges;
 mod entries;
 mod failure;
 mod fence;

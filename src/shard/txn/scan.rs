@@ -1,6 +1,11 @@
 //! Range reads: the tree's cursor with the transaction's own buffered writes laid over it.
 
-use super::{Broken, Failure, ReadView, Transactions, buffer::Own, state::Counters};
+use super::{
+    Broken, Failure, ReadView, Transactions,
+    buffer::{Buffer, Own, is_empty_range},
+    empty_ranges::DeleteRuns,
+    state::Counters,
+};
 use crate::{
     base::{
         boxed::boxed,
@@ -9,7 +14,7 @@ use crate::{
         time::Timestamp,
     },
     error::Error,
-    storage::lsm::{self, Cursor, Direction, Joiner, segment::Segment},
+    storage::lsm::{self, Cursor, Direction, Joiner, View, segment::Segment},
 };
 use std::{cmp::Ordering, ops::Bound};
 
@@ -40,7 +45,7 @@ pub struct Scan {
     /// Where the cursor stands.
     at: At,
     /// The transaction's own writes; `None` where it has none that this statement sees.
-    overlay: Option<Overlay>,
+    overlay: Option<Box<Overlay>>,
     /// Whether the current entry is the overlay's.
     from_overlay: bool,
     /// The view has spilled writes, which the cursor skips from the moment their transaction is aborted.
@@ -61,7 +66,7 @@ enum At {
 struct Overlay {
     /// The transaction's `spills` when the cursor was made: when it has changed, writes have moved into the tree.
     spills: u64,
-    /// A cursor from before a spill has passed a newer version.
+    /// The scan has passed a newer version before a spill.
     has_passed_newer: bool,
     /// The next own write, not given out yet; `None` value: deleted.
     next: Option<(Vec<u8>, Option<Vec<u8>>)>,
@@ -69,6 +74,8 @@ struct Overlay {
     current: (Vec<u8>, Vec<u8>),
     /// The last key of any kind that was passed.
     passed: Option<Vec<u8>>,
+    /// `None` after a spill.
+    deletes: Option<DeleteRuns>,
 }
 
 impl Transactions {
@@ -135,6 +142,7 @@ impl Transactions {
         }
         let tree_view = self.tree_view(&view);
         let sees_spilled = !tree_view.own.is_empty();
+        let overlay = self.overlay_of(&view, &tree_view, &range);
         let cursor = self.0.lsm.cursor_for((tree_view, view.is_repeated), range.clone(), direction);
         self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
@@ -145,13 +153,6 @@ impl Transactions {
             Err(Failure::Error(error)) => Some(error),
             _ => None,
         };
-        let overlay = self.has_own_writes(&view).map(|spills| Overlay {
-            spills,
-            has_passed_newer: false,
-            next: None,
-            current: Default::default(),
-            passed: None,
-        });
         let mut scan = Scan {
             transactions: self.clone(),
             view,
@@ -168,16 +169,27 @@ impl Transactions {
         };
         scan.open_joiner();
         scan.advance_overlay();
-        // Writes elsewhere need not slow this range down.
-        scan.overlay.take_if(|overlay| overlay.next.is_none());
         scan
     }
 
-    /// `Some(spills)` if the view's transaction has buffered anything.
-    fn has_own_writes(&self, view: &ReadView) -> Option<u64> {
+    /// `None` if the view's transaction is not open on this leader.
+    fn with_buffer<T>(&self, view: &ReadView, work: impl FnOnce(&mut Buffer) -> T) -> Option<T> {
+        self.0.state.borrow_mut().open.get_mut(&view.transaction?).map(|open| work(&mut open.buffer))
+    }
+
+    /// `None` if the view sees no buffered write in the range. Writes elsewhere need not slow it down.
+    fn overlay_of(&self, view: &ReadView, tree_view: &View, range: &Range) -> Option<Box<Overlay>> {
         let state = self.0.state.borrow();
         let open = state.readable(view.transaction?)?;
-        (!open.buffer.is_empty()).then_some(open.spills)
+        open.buffer.next_in(rest(range, None, false), view.statement, false)?;
+        Some(Box::new(Overlay {
+            spills: open.spills,
+            has_passed_newer: false,
+            next: None,
+            current: Default::default(),
+            passed: None,
+            deletes: Some(DeleteRuns::new(&self.0.lsm, (tree_view, view.is_repeated), view.statement, &open.buffer)),
+        }))
     }
 }
 
@@ -263,7 +275,6 @@ impl Scan {
             }
             let Some(overlay) = &mut self.overlay else { return Ok(Step::End) };
             let order = match (self.at, &overlay.next) {
-                (At::End, None) => return Ok(Step::End),
                 (At::End, Some(_)) => Ordering::Greater,
                 (_, None) => Ordering::Less,
                 (_, Some((own, _))) => {
@@ -271,7 +282,12 @@ impl Scan {
                     if self.direction == Direction::Forward { order } else { order.reverse() }
                 }
             };
-            if order == Ordering::Less {
+            if order == Ordering::Less || matches!(overlay.next, Some((_, Some(_)))) {
+                overlay.end_deletes(&self.transactions, &self.view, &self.cursor);
+            }
+            if order == Ordering::Less && self.at == At::End {
+                return Ok(Step::End);
+            } else if order == Ordering::Less {
                 self.at = At::Behind;
                 self.from_overlay = false;
                 overlay.passed = Some(self.cursor.key().to_vec());
@@ -285,6 +301,23 @@ impl Scan {
                 self.from_overlay = true;
                 return Ok(Step::Entry);
             }
+            self.pass_delete();
+        }
+    }
+
+    /// Counts the step over a buffered delete, and seeks past the empty range that has it.
+    fn pass_delete(&mut self) {
+        self.cursor.count_hidden();
+        let Some(Overlay { passed: Some(passed), deletes: Some(deletes), .. }) = self.overlay.as_deref_mut() else {
+            return;
+        };
+        let far = self.transactions.with_buffer(&self.view, |buffer| {
+            deletes.pass(passed, self.direction == Direction::Forward, &self.cursor, &self.transactions.0.lsm, buffer)
+        });
+        if let Some(far) = far.flatten() {
+            *passed = far;
+            let view = deletes.view();
+            self.reopen(view);
         }
     }
 
@@ -296,7 +329,7 @@ impl Scan {
 
     /// See [`Cursor::has_passed_newer`].
     pub(crate) fn has_passed_newer(&self) -> bool {
-        self.cursor.has_passed_newer() || self.overlay.as_ref().is_some_and(|overlay| overlay.has_passed_newer)
+        self.cursor.has_passed_newer() || self.overlay.as_deref().is_some_and(Overlay::has_passed_newer)
     }
 
     /// See [`Cursor::is_at_segment`]. Never where the transaction has written.
@@ -365,7 +398,7 @@ impl Scan {
             overlay.current.1.len() + next.map_or(0, Vec::len)
         };
         let joined = self.joiner.as_ref().and_then(Joiner::row).map_or(0, <[u8]>::len);
-        self.cursor.held_bytes() + joined + self.overlay.as_ref().map_or(0, own)
+        self.cursor.held_bytes() + joined + self.overlay.as_deref().map_or(0, own)
     }
 
     /// Ends a scan that stands on an entry (so not right after `drain`); gives the range that is left, with that entry or
@@ -415,16 +448,39 @@ impl Scan {
         };
         let Some(spills) = spills.filter(|spills| *spills != overlay.spills) else { return };
         overlay.spills = spills;
-        overlay.has_passed_newer |= self.cursor.has_passed_newer();
-        let (low, high) = rest(&self.range, overlay.passed.as_deref(), self.direction == Direction::Backward);
-        let range = (low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec));
-        let is_page = self.cursor.is_page();
-        let reader = (self.transactions.tree_view(&self.view), self.view.is_repeated);
-        self.cursor = self.transactions.0.lsm.cursor_for(reader, range, self.direction);
-        self.cursor.set_page(is_page);
-        self.at = At::Behind;
+        overlay.has_passed_newer = overlay.has_passed_newer() || self.cursor.has_passed_newer();
+        overlay.deletes = None;
+        self.reopen(self.transactions.tree_view(&self.view));
         self.open_joiner();
+    }
+
+    /// Goes on behind what was passed, with a new cursor.
+    fn reopen(&mut self, view: View) {
+        let passed = self.overlay.as_ref().and_then(|overlay| overlay.passed.as_deref());
+        let (low, high) = rest(&self.range, passed, self.direction == Direction::Backward);
+        if is_empty_range((low, high)) {
+            self.at = At::End;
+        } else {
+            let (range, is_page) = ((low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec)), self.cursor.is_page());
+            self.cursor = self.transactions.0.lsm.cursor_for((view, self.view.is_repeated), range, self.direction);
+            self.cursor.set_page(is_page);
+            self.at = At::Behind;
+        }
         self.advance_overlay();
+    }
+}
+
+impl Overlay {
+    fn has_passed_newer(&self) -> bool {
+        self.has_passed_newer || self.deletes.as_ref().is_some_and(DeleteRuns::has_passed_newer)
+    }
+
+    /// The scan has come to a row or to its end.
+    #[inline]
+    fn end_deletes(&mut self, transactions: &Transactions, view: &ReadView, cursor: &Cursor) {
+        if let Some((deletes, passed)) = self.deletes.as_mut().filter(|it| it.is_in_run()).zip(self.passed.as_ref()) {
+            transactions.with_buffer(view, |buffer| deletes.end(passed, cursor, &transactions.0.lsm, buffer));
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Polls of a short queue step over few dead entries, whatever was deleted before.
 
 use super::{
-    Limits, Plan,
+    Adjust, Limits, Plan,
     backup_tests::{finish_export, restore},
     cost::{Meter, Shape, with_meter, with_meter_of},
     history_tests::{set_retention, small_plan},
@@ -213,17 +213,21 @@ const SHAPES: [Shape; 4] = [
 
 /// Runs a test on every shape, with a snapshot that keeps compaction from removing dead entries.
 fn with_queue(setup: &'static [&'static str], test: impl AsyncFn(&mut Queue) + Copy + 'static) {
-    with_queue_at(Limits::default(), setup, test);
+    with_queue_of(|| plan(1), setup, test);
 }
 
 /// The same with transactions that spill all but a few rows, however many cores share them.
 fn with_spills(setup: &'static [&'static str], test: impl AsyncFn(&mut Queue) + Copy + 'static) {
-    with_queue_at(Limits { buffer_bytes: Some(256), ..Limits::default() }, setup, test);
+    with_queue_of(|| Plan { limits: Limits { buffer_bytes: Some(256), ..Limits::default() }, ..plan(1) }, setup, test);
 }
 
-fn with_queue_at(limits: Limits, setup: &'static [&'static str], test: impl AsyncFn(&mut Queue) + Copy + 'static) {
+fn with_queue_of(
+    plan: impl Fn() -> Plan,
+    setup: &'static [&'static str],
+    test: impl AsyncFn(&mut Queue) + Copy + 'static,
+) {
     for shape in SHAPES {
-        with_meter_of(Plan { limits, ..plan(1) }, shape, move |meter| async move {
+        with_meter_of(plan(), shape, move |meter| async move {
             meter.setup(&[TABLE[0], TABLE[1]]).await;
             let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
             ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
@@ -314,6 +318,39 @@ fn polls_do_not_step_over_the_purge_of_their_own_transaction() {
         queue.run("ROLLBACK").await;
         queue.poll(poll, 1).await;
     });
+}
+
+/// The rows stay live in the tree, because the transaction never spills. Another session adds jobs all the time.
+#[test]
+fn polls_do_not_step_over_the_deletes_in_their_own_buffer() {
+    // A switch of memtables would cost one poll all steps again.
+    let adjust: Adjust =
+        |options| (options.transactions.buffer_bytes_max, options.lsm.memtable_bytes) = (1 << 20, 1 << 20);
+    with_queue_of(
+        || Plan { adjust, ..plan(1) },
+        &["INSERT INTO job SELECT g, g FROM generate_series(1, 700) g"],
+        async |queue| {
+            let (spills, mut other) = (queue.spills(), queue.meter.session(0, 0));
+            for level in ["READ COMMITTED", "REPEATABLE READ"] {
+                queue
+                    .run(&format!("BEGIN ISOLATION LEVEL {level}; DELETE FROM job WHERE id <= 500; SAVEPOINT s"))
+                    .await;
+                let next = "SELECT id FROM job ORDER BY due LIMIT 1 FOR UPDATE SKIP LOCKED";
+                assert!(queue.run(next).await.1 >= 500, "the control: the first poll meets the deletes");
+                for job in 501..=620 {
+                    ask(&mut other, "INSERT INTO job SELECT max(id) + 1, max(id) + 1 FROM job").await.unwrap();
+                    let poll = format!("DELETE FROM job WHERE id = ({next}) RETURNING id");
+                    queue.poll(&poll, job).await;
+                }
+                queue.run("INSERT INTO job VALUES (77, 77)").await;
+                queue.poll(next, 77).await;
+                queue.run(&format!("ROLLBACK TO s; {next}")).await;
+                queue.poll(next, 501).await;
+                queue.run("ROLLBACK").await;
+            }
+            assert_eq!(queue.spills(), spills);
+        },
+    );
 }
 
 /// Another transaction has spilled a job at the head of the queue.

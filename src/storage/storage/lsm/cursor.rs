@@ -33,6 +33,7 @@ pub use lookahead::look_ahead_when_due;
 pub(super) use sources::merge_of;
 pub use sources::{Direction, Range};
 pub use survey::Runs;
+pub use trace::WriteMark;
 pub use watches::Watches;
 
 use super::engine::Engine;
@@ -89,6 +90,16 @@ impl Cursor {
     pub fn has_passed_newer(&self) -> bool {
         self.scan.progress.has_passed_newer
             || self.scan.listing.as_ref().is_some_and(|listing| listing.has_passed_newer())
+    }
+
+    /// Whether one of those changes may be a version that is committed already.
+    pub fn has_passed_newer_commit(&self) -> bool {
+        self.scan.progress.newer > 0 || self.scan.listing.as_ref().is_some_and(|listing| listing.has_passed_newer())
+    }
+
+    /// Counts a step of its reader over a key that the reader has deleted. No cleanup can save that.
+    pub fn count_hidden(&self) {
+        self.scan.cleanup.skipped_total.update(|total| total + 1);
     }
 
     /// Tells whether its reader wants only the first rows of the range, as the poll of a queue does.

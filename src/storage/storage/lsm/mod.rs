@@ -70,7 +70,7 @@ mod writer;
 
 pub use bulk::{Bulk, BulkRow, Installed, Look};
 pub use changes::{CommittedVersion, VersionCursor, VersionPage, VersionQuery, VersionReader, VersionSource};
-pub use cursor::{Cursor, Direction, Range, Step};
+pub use cursor::{Cursor, Direction, Range, Step, WriteMark};
 pub use deleted::DeletedRange;
 pub use file::{OnDamage, Table};
 pub use image::{Arriving, Image, Imaging, clear, is_tree};
@@ -181,6 +181,11 @@ impl Lsm {
 
     fn engine(&self) -> &Rc<Engine> {
         &self.0.engine
+    }
+
+    /// Which versions it must keep, and which are provisional.
+    pub fn retention(&self) -> &Retention {
+        &self.engine().options.retention
     }
 
     /// The cache and the budgets that it shares with the other trees of its core.

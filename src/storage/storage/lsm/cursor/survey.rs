@@ -9,10 +9,21 @@ use super::margin::{Margins, bound_of};
 use super::piles::Pile;
 use super::progress::{Dead, Progress};
 use super::undecided::Condition;
-use super::{gaps::Gaps, layers::KEPT_GAPS, sources::is_beyond, trace::Trace, watches::ROWS_MAX};
+use super::{
+    gaps::Gaps,
+    layers::KEPT_GAPS,
+    sources::is_beyond,
+    trace::{Trace, WriteMark},
+    watches::ROWS_MAX,
+};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::{
-    arena::Mark, head::head_of, memtable::Memtable, retention::View, spare::Spare, version::Snapshot,
+    arena::Mark,
+    head::{head_of, storage_of},
+    memtable::Memtable,
+    retention::View,
+    spare::Spare,
+    version::Snapshot,
 };
 use std::ops::{Bound, Range};
 use std::rc::Rc;
@@ -199,10 +210,8 @@ impl Runs {
 /// Records the dead key ranges that one cursor passes, and looks up the known ones.
 pub struct Survey {
     reader: Reader,
-    /// The end of the active memtable when the cursor was opened.
-    opened_at: Mark,
-    /// The number of the last write before that.
-    last_write: u64,
+    /// When the cursor was opened.
+    opened: WriteMark,
     forward: bool,
     is_in_run: bool,
     /// The cursor has met no entry and no gap yet.
@@ -217,12 +226,10 @@ impl Survey {
     #[inline]
     pub fn new(view: &View, trace: &Trace, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
         let moment = Moment { snapshot: view.snapshot, state: trace.state() };
-        let (reader, last_write) = (Reader { moment, own: view.own.clone() }, trace.last_write());
-        let (opened_at, next_gap) = (active.end(), NextGap::None);
+        let (reader, next_gap) = (Reader { moment, own: view.own.clone() }, NextGap::None);
         Survey {
             reader,
-            opened_at,
-            last_write,
+            opened: WriteMark::of(trace, active),
             forward,
             is_in_run: false,
             is_at_origin: true,
@@ -399,7 +406,7 @@ impl Survey {
     pub fn end_pile(&mut self, key: &[u8], base: Option<Timestamp>, gaps: &Gaps) {
         if std::mem::take(&mut self.has_pile)
             && let Some((runs, base)) = self.runs.as_ref().zip(base)
-            && !gaps.trace.may_be_written(key, self.last_write)
+            && !gaps.trace.may_be_written(key, self.opened.last_write)
         {
             gaps.piles.add(key, runs.pile, base, &self.reader);
         }
@@ -506,13 +513,9 @@ impl Survey {
         &self,
         trace: &Trace,
         active: &Memtable,
-        mut starts: impl Iterator<Item = &'a [u8]>,
+        starts: impl Iterator<Item = &'a [u8]>,
         entries: u64,
     ) -> Option<Mark> {
-        if !starts.any(|start| trace.may_be_written(start, self.last_write)) {
-            return Some(active.end());
-        }
-        let are_few = || active.since(self.opened_at).nth(REPLAYED_WRITES + 4 * entries as usize).is_none();
-        (trace.is_traced(self.reader.moment.state) && are_few()).then_some(self.opened_at)
+        self.opened.first_later(trace, active, starts.map(storage_of), REPLAYED_WRITES + 4 * entries as usize)
     }
 }

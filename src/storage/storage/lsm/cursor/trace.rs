@@ -3,7 +3,8 @@
 //! Mostly none went to the tables that it has read. Otherwise they are in the active memtable of its state, unless the tree has
 //! switched memtables or taken a load since.
 
-use crate::storage::lsm::head::storage_of;
+use crate::base::ids::StorageId;
+use crate::storage::lsm::{Lsm, arena::Mark, head::storage_of, memtable::Memtable};
 use std::cell::Cell;
 
 /// Storages are numbered serially, so few that are in use share a slot.
@@ -48,7 +49,11 @@ impl Trace {
 
     /// False if the storage of this key has gained no version after the write of that number.
     pub fn may_be_written(&self, key: &[u8], after: u64) -> bool {
-        self.last_writes[storage_of(key).0 as usize % SLOTS].get() > after
+        self.last_write_to(storage_of(key)) > after
+    }
+
+    fn last_write_to(&self, storage: StorageId) -> u64 {
+        self.last_writes[storage.0 as usize % SLOTS].get()
     }
 
     /// The tree has other memtables or SSTables now.
@@ -76,6 +81,53 @@ impl Trace {
     fn note_storage(&self, storage: u32) {
         self.writes.update(|writes| writes + 1);
         self.last_writes[storage as usize % SLOTS].set(self.writes.get());
+    }
+}
+
+/// A point in the order of a tree's writes.
+#[derive(Clone, Copy, Debug)]
+pub struct WriteMark {
+    state: u64,
+    pub(super) last_write: u64,
+    /// In the active memtable of that state.
+    position: Mark,
+}
+
+impl WriteMark {
+    /// The point behind the last write.
+    pub fn now(lsm: &Lsm) -> WriteMark {
+        WriteMark::of(&lsm.engine().cleanup.gaps.trace, &lsm.engine().current().active)
+    }
+
+    #[inline]
+    pub(super) fn of(trace: &Trace, active: &Memtable) -> WriteMark {
+        WriteMark { state: trace.state(), last_write: trace.last_write(), position: active.end() }
+    }
+
+    /// Whether the tree still has the same memtables and SSTables.
+    pub fn has_same_sources(&self, lsm: &Lsm) -> bool {
+        lsm.engine().cleanup.gaps.trace.state() == self.state
+    }
+
+    /// Shows `each` the later keys of a storage, and maybe those of others. False if they are not known, or more than `most`.
+    pub fn replay(&self, lsm: &Lsm, storage: StorageId, most: usize, mut each: impl FnMut(&[u8])) -> bool {
+        let (trace, active) = (&lsm.engine().cleanup.gaps.trace, &lsm.engine().current().active);
+        let first = self.first_later(trace, active, [storage].into_iter(), most);
+        first.map(|first| active.since(first).for_each(|written| each(written.key))).is_some()
+    }
+
+    /// Where the later writes to some storages begin. `None` if the memtable does not have them all, or has more than `most`.
+    pub(super) fn first_later(
+        &self,
+        trace: &Trace,
+        active: &Memtable,
+        mut storages: impl Iterator<Item = StorageId>,
+        most: usize,
+    ) -> Option<Mark> {
+        if !storages.any(|storage| trace.last_write_to(storage) > self.last_write) {
+            return Some(active.end());
+        }
+        (trace.is_traced(self.state) && active.since(self.position).nth(most).is_none()).then_some(self.position)
     }
 }
 
