@@ -255,3 +255,41 @@ fn a_later_scan_takes_one_step_for_each_run_of_deletes() {
         });
     }
 }
+
+/// As after a bulk load, a row in the tree belongs to a later statement than the deletes in the buffer.
+#[test]
+fn a_range_does_not_hide_an_own_row_that_its_scan_did_not_see() {
+    simulate(|env| async move {
+        let mut model = Model::new(&env, 1, ROWS).await;
+        model.statement = 2;
+        model.write_own(5, Some(BUFFER_BYTES)).await;
+        model.statement = 1;
+        for row in (0..10).step_by(2) {
+            model.write_own(row, None).await;
+        }
+        // The first does not see the row, and the second does.
+        for _ in 0..2 {
+            assert!(model.steps(Direction::Forward).await >= 5);
+        }
+    });
+}
+
+#[test]
+fn a_scan_keeps_the_rows_that_a_compaction_removes_while_it_is_open() {
+    simulate(|env| async move {
+        let mut model = Model::new(&env, 1, ROWS).await;
+        for row in (0..10).step_by(2) {
+            model.write_own(row, None).await;
+        }
+        model.commit_one(20, false).await;
+        for _ in 0..2 {
+            let reading = model.open((1, 2), (0, ROWS), Direction::Forward).await;
+            model.readings.push(reading);
+        }
+        assert!(model.read(0, ROWS).await);
+        let lsm = model.transactions.lsm();
+        lsm.retention().horizon.set(model.transactions.sequencer().last());
+        lsm.vacuum(None).await.unwrap();
+        assert!(model.read(0, ROWS).await);
+    });
+}
