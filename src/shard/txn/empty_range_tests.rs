@@ -256,6 +256,19 @@ fn a_later_scan_takes_one_step_for_each_run_of_deletes() {
     }
 }
 
+#[test]
+fn a_long_scan_seeks_only_among_its_first_rows() {
+    simulate(|env| async move {
+        let mut model = Model::new(&env, 1, 300).await;
+        for row in (0..10).chain(280..290).step_by(2) {
+            model.write_own(row, None).await;
+        }
+        assert_eq!(model.steps(Direction::Backward).await, 10);
+        assert_eq!(model.steps(Direction::Forward).await, 10);
+        assert_eq!(model.steps(Direction::Forward).await, 6);
+    });
+}
+
 /// As after a bulk load, a row in the tree belongs to a later statement than the deletes in the buffer.
 #[test]
 fn a_range_does_not_hide_an_own_row_that_its_scan_did_not_see() {

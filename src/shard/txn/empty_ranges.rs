@@ -17,8 +17,10 @@ use std::{
     rc::Rc,
 };
 
-/// A seek costs about as much as so many steps.
+/// A range saves no step over a single delete.
 const RUN_STEPS_MIN: u64 = 2;
+/// A scan that has found more rows is no poll. Each new cursor would cost it about eight steps and its read-ahead.
+const ROWS_MAX: u64 = 128;
 /// Each write of a value searches the list of storages.
 const STORAGES_MAX: usize = 16;
 /// Beyond so many writes to the tree for each buffered key, and a few more, it costs less to find the ranges again.
@@ -160,6 +162,7 @@ pub struct DeleteRuns {
     revision: Option<u64>,
     /// The first key of the current run, and the steps in it.
     run: Option<(Vec<u8>, u64)>,
+    rows: u64,
 }
 
 impl DeleteRuns {
@@ -173,6 +176,7 @@ impl DeleteRuns {
             decision: lsm.retention().provisional.borrow().last_decision(),
             revision: buffer.revision_seen_by(statement),
             run: None,
+            rows: 0,
         }
     }
 
@@ -186,9 +190,10 @@ impl DeleteRuns {
         self.reader.decision.is_some()
     }
 
-    /// Whether the scan has passed a delete since its last row.
+    /// The scan has come to a row or to its end. Tells whether that ends a run, for which [`DeleteRuns::end`] must follow.
     #[inline]
-    pub fn is_in_run(&self) -> bool {
+    pub fn count_row(&mut self) -> bool {
+        self.rows += 1;
         self.run.is_some()
     }
 
@@ -201,6 +206,9 @@ impl DeleteRuns {
         lsm: &Lsm,
         buffer: &mut Buffer,
     ) -> Option<Vec<u8>> {
+        if self.rows > ROWS_MAX {
+            return None;
+        }
         self.run.get_or_insert_with(|| (key.to_vec(), 0)).1 += 1;
         // The first cursor keeps its SSTables. A new one might lack versions that a compaction has removed since.
         if !self.opened.has_same_sources(lsm) {
@@ -216,7 +224,7 @@ impl DeleteRuns {
         Some(far)
     }
 
-    /// The scan has come to a row or to its end. `passed` is the last key before that.
+    /// Records the current run, whose last key is `passed`.
     pub fn end(&mut self, passed: &[u8], cursor: &Cursor, lsm: &Lsm, buffer: &mut Buffer) {
         let Some((near, _)) = self.run.take().filter(|(_, steps)| *steps >= RUN_STEPS_MIN) else { return };
         self.note_unseen(cursor);

@@ -478,7 +478,10 @@ impl Overlay {
     /// The scan has come to a row or to its end.
     #[inline]
     fn end_deletes(&mut self, transactions: &Transactions, view: &ReadView, cursor: &Cursor) {
-        if let Some((deletes, passed)) = self.deletes.as_mut().filter(|it| it.is_in_run()).zip(self.passed.as_ref()) {
+        if let Some(deletes) = &mut self.deletes
+            && deletes.count_row()
+            && let Some(passed) = &self.passed
+        {
             transactions.with_buffer(view, |buffer| deletes.end(passed, cursor, &transactions.0.lsm, buffer));
         }
     }
