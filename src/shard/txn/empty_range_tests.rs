@@ -29,7 +29,7 @@ fn write_of(row: u64, bytes: Option<usize>) -> Write {
     Write { key: key(row), kind: bytes.map_or(WriteKind::Delete, |bytes| WriteKind::Put(vec![1; bytes])) }
 }
 
-/// A scan that is under way.
+/// An open scan and its expected result.
 struct Reading {
     scan: Scan,
     /// The rows that it has yet to find, the next one last.
