@@ -6,8 +6,7 @@
 //!
 //! Invariant: the versions of a key stand in rising statement order, one per statement. Start with [`Buffer::put`].
 
-use super::empty_ranges::EmptyRanges;
-use crate::base::steps;
+use crate::{base::steps, storage::lsm::EmptyRanges};
 use std::{
     borrow::Borrow,
     collections::BTreeMap,
@@ -68,7 +67,7 @@ pub enum Own<'a> {
 }
 
 /// Buffered writes in key order.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Buffer {
     entries: BTreeMap<Key, Entry>,
     bytes: usize,
@@ -76,7 +75,7 @@ pub struct Buffer {
     revision: u64,
     /// The last statement that has written a value.
     last_writer: u32,
-    empty_ranges: EmptyRanges,
+    pub empty_ranges: EmptyRanges,
 }
 
 /// Bytes that an entry takes besides its key and values.
@@ -112,9 +111,7 @@ impl Buffer {
     pub fn put(&mut self, key: Vec<u8>, value: Option<Vec<u8>>, insert: bool, statement: u32) {
         if value.is_some() {
             (self.revision, self.last_writer) = (self.revision + 1, self.last_writer.max(statement));
-            if !self.empty_ranges.is_empty() {
-                self.with_empty_ranges(|ranges, buffer| ranges.cut(&key, buffer));
-            }
+            self.empty_ranges.cut(&key);
         }
         let version = Version { statement, value };
         self.bytes += cost(&version);
@@ -138,14 +135,6 @@ impl Buffer {
     /// A number that changes whenever the transaction may have gained a row. `None` if it has values that this statement does not see.
     pub fn revision_seen_by(&self, statement: u32) -> Option<u64> {
         (self.last_writer < statement).then_some(self.revision)
-    }
-
-    /// Lends out the empty ranges together with the keys that bound them.
-    pub fn with_empty_ranges<T>(&mut self, work: impl FnOnce(&mut EmptyRanges, &Buffer) -> T) -> T {
-        let mut ranges = std::mem::take(&mut self.empty_ranges);
-        let result = work(&mut ranges, self);
-        self.empty_ranges = ranges;
-        result
     }
 
     /// The newest write of a key, the running statement's included: what an insert is checked against.
@@ -184,25 +173,30 @@ impl Buffer {
     /// Forgets the writes of some statements.
     pub fn rollback(&mut self, statements: &RangeInclusive<u32>) {
         steps::count(self.entries.len());
-        let bytes = self.bytes;
-        self.entries.retain(|key, entry| entry.rollback(&key.bytes, statements, &mut self.bytes));
-        self.note_rollback(bytes);
+        let mut entries = std::mem::take(&mut self.entries);
+        entries.retain(|key, entry| self.roll_back_entry(&key.bytes, entry, statements));
+        self.entries = entries;
     }
 
     /// The same for one key.
     pub fn rollback_key(&mut self, key: &[u8], statements: &RangeInclusive<u32>) {
-        let bytes = self.bytes;
-        if self.entries.get_mut(key).is_some_and(|entry| !entry.rollback(key, statements, &mut self.bytes)) {
-            self.entries.remove(key);
+        let mut entries = std::mem::take(&mut self.entries);
+        if entries.get_mut(key).is_some_and(|entry| !self.roll_back_entry(key, entry, statements)) {
+            entries.remove(key);
         }
-        self.note_rollback(bytes);
+        self.entries = entries;
     }
 
-    /// Every version takes memory, so a rollback that has freed none has changed nothing.
-    fn note_rollback(&mut self, bytes_before: usize) {
-        if self.bytes < bytes_before {
-            (self.revision, self.empty_ranges) = (self.revision + 1, EmptyRanges::default());
+    /// False if no version of the key is left.
+    fn roll_back_entry(&mut self, key: &[u8], entry: &mut Entry, statements: &RangeInclusive<u32>) -> bool {
+        let bytes = self.bytes;
+        let stays = entry.rollback(key, statements, &mut self.bytes);
+        // Every version takes memory, so a rollback that has freed none has changed nothing.
+        if self.bytes < bytes {
+            self.revision += 1;
+            self.empty_ranges.cut(key);
         }
+        stays
     }
 
     /// Whether any statement has deleted a key.
@@ -366,12 +360,14 @@ mod tests {
 
     #[test]
     fn what_was_inserted_and_deleted_again_is_not_committed() {
-        let mut buffer = Buffer::default();
-        buffer.put(b"new".to_vec(), Some(vec![1]), true, 1);
-        buffer.put(b"new".to_vec(), None, false, 2);
-        buffer.put(b"old".to_vec(), None, false, 2);
+        let [mut buffer, mut same] = [Buffer::default(), Buffer::default()];
+        for buffer in [&mut buffer, &mut same] {
+            buffer.put(b"new".to_vec(), Some(vec![1]), true, 1);
+            buffer.put(b"new".to_vec(), None, false, 2);
+            buffer.put(b"old".to_vec(), None, false, 2);
+        }
         assert!(buffer.inserted(b"new") && !buffer.inserted(b"old"));
-        let statements = buffer.clone().into_statements();
+        let statements = same.into_statements();
         assert_eq!(statements[&1], [(b"new".to_vec(), Some(vec![1]))]);
         assert_eq!(statements[&2].len(), 2);
         assert_eq!(buffer.into_writes(), [(b"old".to_vec(), None)]);

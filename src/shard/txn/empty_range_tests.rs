@@ -243,17 +243,63 @@ fn a_later_scan_takes_one_step_for_each_run_of_deletes() {
             assert_eq!(model.steps(later).await, 4);
 
             model.end_other(true).await;
-            assert!(model.steps(first).await >= 98, "the commit may have added a row to any range");
-            assert_eq!(model.steps(later).await, 5);
+            assert_eq!(model.steps(first).await, 5, "the commit cuts its key out");
 
-            model.transactions.lsm().flush().await.unwrap();
-            assert_eq!(model.steps(later).await, 5, "the table has no new key");
             model.commit_one(181, true).await;
             model.transactions.lsm().flush().await.unwrap();
-            assert!(model.steps(first).await >= 98, "the memtable with the new key has gone");
-            assert_eq!(model.steps(later).await, 6);
+            assert_eq!(model.steps(first).await, 6, "the memtable with the new key has gone");
+
+            for _ in 0..2000 {
+                model.commit_one(99_999, true).await;
+            }
+            assert_eq!(model.steps(later).await, 6, "many writes to the table lie outside the ranges");
         });
     }
+}
+
+#[test]
+fn ranges_outlast_a_rollback_and_a_spill() {
+    for (direction, has_unseen) in
+        [Direction::Forward, Direction::Backward].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        simulate(|env| async move {
+            let mut model = Model::new(&env, 1, 200).await;
+            if has_unseen {
+                model.spill_other(51).await;
+            }
+            for row in (0..200).step_by(2).filter(|row| *row != 100) {
+                model.write_own(row, None).await;
+            }
+            model.statement += 1;
+            model.write_own(100, None).await;
+            assert!(model.steps(direction).await >= 100, "the control");
+            model.roll_back(2);
+            assert_eq!(model.steps(direction).await, 2);
+
+            model.write_own(500, Some(BUFFER_BYTES)).await;
+            assert_eq!(model.transactions.statistics().buffered_bytes, 0);
+            assert!(model.steps(direction).await <= 2);
+            model.end_other(true).await;
+            assert!(model.steps(direction).await <= 3);
+        });
+    }
+}
+
+/// The other transaction has spilled too often for the tree to keep its first keys.
+#[test]
+fn a_commit_of_unknown_keys_ends_the_ranges_that_had_unseen_versions() {
+    simulate(|env| async move {
+        let mut model = Model::new(&env, 1, 200).await;
+        for row in [51].into_iter().chain(1000..3000) {
+            model.spill_other(row).await;
+        }
+        for row in (0..200).step_by(2) {
+            model.write_own(row, None).await;
+        }
+        model.steps(Direction::Forward).await;
+        model.end_other(true).await;
+        assert!(model.steps(Direction::Forward).await >= 100);
+    });
 }
 
 #[test]

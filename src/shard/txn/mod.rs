@@ -46,12 +46,12 @@ mod commit;
 mod confirmed;
 mod controls;
 mod delete_range;
+mod delete_runs;
 pub(crate) mod deletions;
 mod demand;
 mod drain;
 #[cfg(test)]
 mod empty_range_tests;
-mod empty_ranges;
 mod entries;
 mod failure;
 mod fence;

@@ -3,7 +3,7 @@
 use super::{
     Broken, Failure, ReadView, Transactions,
     buffer::{Buffer, Own, is_empty_range},
-    empty_ranges::DeleteRuns,
+    delete_runs::DeleteRuns,
     state::Counters,
 };
 use crate::{
@@ -311,6 +311,9 @@ impl Scan {
         let Some(Overlay { passed: Some(passed), deletes: Some(deletes), .. }) = self.overlay.as_deref_mut() else {
             return;
         };
+        if !deletes.is_poll() {
+            return;
+        }
         let far = self.transactions.with_buffer(&self.view, |buffer| {
             deletes.pass(passed, self.direction == Direction::Forward, &self.cursor, &self.transactions.0.lsm, buffer)
         });

@@ -80,7 +80,7 @@ impl Transactions {
         if self.is_paused() {
             return Ok(Tried::Done(()));
         }
-        let (groups, base) = {
+        let (groups, base, empty_ranges, writes) = {
             let mut state = self.0.state.borrow_mut();
             let state = &mut *state;
             let open = state.open.get_mut(&transaction).ok_or_else(gone)?;
@@ -96,7 +96,9 @@ impl Transactions {
             if let Some(pending) = busy {
                 return Ok(Tried::Wait(Obstacle::Commit(pending.gate())));
             }
-            let buffer = std::mem::take(&mut open.buffer);
+            let mut buffer = std::mem::take(&mut open.buffer);
+            let (empty_ranges, writes) =
+                (std::mem::take(&mut buffer.empty_ranges).into_spilled(&open.own), buffer.len());
             state.buffered_bytes -= buffer.bytes();
             open.spilled_storages = storages_of(buffer.keys(), &open.spilled_storages);
             let groups = group_writes(buffer, &state.locks, transaction);
@@ -105,7 +107,7 @@ impl Transactions {
             let claims = open.claims.extract_if(.., |claim| !locked.contains(claim)).collect();
             state.release(claims, transaction);
             let base = self.0.sequencer.draw_many(groups.len() as u64, self.0.env.wall_micros());
-            (groups, base)
+            (groups, base, empty_ranges, writes)
         };
         Counters::count(&self.0.statistics.spills);
         let (mut versions, mut key_preserving) = (Vec::with_capacity(groups.len()), Vec::new());
@@ -126,6 +128,7 @@ impl Transactions {
             open.own = open.spilled.iter().map(|(_, version)| *version).collect();
             open.key_preserving.extend(key_preserving);
             open.spills += 1;
+            empty_ranges.into_gaps(&open.own, writes, &self.0.lsm);
         }
         Ok(Tried::Done(()))
     }

@@ -323,9 +323,7 @@ fn polls_do_not_step_over_the_purge_of_their_own_transaction() {
 /// The rows stay live in the tree, because the transaction never spills. Another session adds jobs all the time.
 #[test]
 fn polls_do_not_step_over_the_deletes_in_their_own_buffer() {
-    // A switch of memtables would cost one poll all steps again.
-    let adjust: Adjust =
-        |options| (options.transactions.buffer_bytes_max, options.lsm.memtable_bytes) = (1 << 20, 1 << 20);
+    let adjust: Adjust = |options| options.transactions.buffer_bytes_max = 1 << 20;
     with_queue_of(
         || Plan { adjust, ..plan(1) },
         &["INSERT INTO job SELECT g, g FROM generate_series(1, 700) g"],
@@ -344,7 +342,7 @@ fn polls_do_not_step_over_the_deletes_in_their_own_buffer() {
                 }
                 queue.run("INSERT INTO job VALUES (77, 77)").await;
                 queue.poll(next, 77).await;
-                queue.run(&format!("ROLLBACK TO s; {next}")).await;
+                queue.run("ROLLBACK TO s").await;
                 queue.poll(next, 501).await;
                 queue.run("ROLLBACK").await;
             }

@@ -12,7 +12,11 @@ use super::{
     engine::Engine, head::head_of, memtable::Sample, resident::storage_range, retention::Retention,
     sample::bytes_of_key,
 };
-use crate::{base::boxed::boxed, env::signal::Signal, error::Result};
+use crate::{
+    base::{boxed::boxed, time::Timestamp},
+    env::signal::Signal,
+    error::Result,
+};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -101,8 +105,9 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    pub fn new(retention: Rc<Retention>) -> Cleanup {
-        Cleanup { gaps: super::cursor::Gaps::new(retention), ..Cleanup::default() }
+    /// The tree has versions up to `newest`.
+    pub fn new(retention: Rc<Retention>, newest: Timestamp) -> Cleanup {
+        Cleanup { gaps: super::cursor::Gaps::new(retention, newest), ..Cleanup::default() }
     }
 
     /// Provisional versions were decided. Lookaheads find the dead entries again that polls have skipped until now.

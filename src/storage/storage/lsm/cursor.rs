@@ -10,6 +10,7 @@
 //! Invariant: every key is shown once at most; an error is final.
 
 mod backward;
+mod empty_ranges;
 mod forward;
 mod gaps;
 mod index_gaps;
@@ -23,11 +24,13 @@ mod report;
 mod row_lists;
 mod scanner;
 mod sources;
+mod spilled_keys;
 mod survey;
 mod trace;
 mod undecided;
 mod watches;
 
+pub use empty_ranges::{EmptyRanges, Readers, Unseen};
 pub use gaps::Gaps;
 pub use lookahead::look_ahead_when_due;
 pub(super) use sources::merge_of;

@@ -120,7 +120,7 @@ impl Engine {
         Engine {
             env: env.clone(),
             account: Account::new(store.memory.clone()),
-            cleanup: Rc::new(Cleanup::new(options.retention.clone())),
+            cleanup: Rc::new(Cleanup::new(options.retention.clone(), snapshot.version.newest())),
             recent: RecentWrites::default(),
             warming: Warming::default(),
             newest_applied: Cell::default(),

@@ -6,8 +6,8 @@
 
 use super::index_gaps::{Chain, Gap, IndexGaps, Reader};
 use super::layers::{BYTES_MAX, Layer, Layers};
-use super::undecided::{Undecided, holds};
-use super::{piles::Piles, row_lists::RowLists, trace::Trace};
+use super::undecided::{Undecided, holds, outlasts};
+use super::{empty_ranges::TrackedRanges, piles::Piles, row_lists::RowLists, spilled_keys::SpilledKeys, trace::Trace};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::manifest::edit::TableMeta;
@@ -43,6 +43,12 @@ pub fn without_partition(index: u64) -> u64 {
     index >> PARTITION_BITS
 }
 
+/// The index of a key, whatever its partition.
+#[inline]
+pub fn index_of(key: &[u8]) -> u64 {
+    without_partition(head_of(key, 0))
+}
+
 /// The known dead key ranges of one tree, by index.
 #[derive(Default)]
 pub struct Gaps {
@@ -56,6 +62,8 @@ pub struct Gaps {
     pub trace: Trace,
     pub piles: Piles,
     pub row_lists: RowLists,
+    pub empty_ranges: TrackedRanges,
+    pub spilled_keys: RefCell<SpilledKeys>,
     retention: Rc<Retention>,
     idle_scans: Cell<u32>,
     /// The writes that have passed the filter.
@@ -68,9 +76,10 @@ pub fn bit_of(index: u64) -> u64 {
 }
 
 impl Gaps {
-    pub fn new(retention: Rc<Retention>) -> Gaps {
+    /// The tree has versions up to `newest`.
+    pub fn new(retention: Rc<Retention>, newest: Timestamp) -> Gaps {
         let (piles, row_lists) = (Piles::new(retention.clone()), RowLists::new(retention.clone()));
-        Gaps { piles, row_lists, retention, ..Gaps::default() }
+        Gaps { piles, row_lists, retention, spilled_keys: SpilledKeys::after(newest).into(), ..Gaps::default() }
     }
 
     /// Whether no index has gaps.
@@ -106,6 +115,7 @@ impl Gaps {
             !gone.has(&gap.start)
         });
         self.row_lists.forget_ended();
+        self.spilled_keys.borrow_mut().forget_decided(&self.retention.provisional.borrow());
     }
 
     /// The next state gains versions that bypass the active memtable. They lie between the keys of `span`, and `touches`
@@ -127,23 +137,30 @@ impl Gaps {
             true
         });
         self.piles.note_versions(version.unwrap_or(Timestamp::MIN));
+        self.empty_ranges.note_load(&touches);
         self.row_lists.note_load(version, touches);
     }
 
+    #[inline]
     fn undecided(&self, version: Timestamp) -> Option<Undecided> {
         let provisional = self.retention.provisional.borrow();
         (provisional.get(version) == Some(Resolution::Open)).then(|| Undecided::of(version, false, &provisional))
     }
 
-    /// Forgets the gaps that a decision may have given rows, and shows each to `lost`. The piles, layers and row lists that it has
-    /// ended go too.
+    /// Cuts the keys of the last commits out of the gaps, or forgets the gaps that they may have given rows, and shows each to `lost`.
+    /// The piles, layers and row lists that a decision has ended go too.
     pub fn forget_decided(&self, lost: impl Fn(&Gap)) {
         let provisional = self.retention.provisional.borrow();
-        self.piles.forget_decided();
+        let commits = self.spilled_keys.borrow_mut().take_commits(&provisional);
+        self.piles.forget_decided(&commits);
+        self.empty_ranges.note_commits(&commits, &provisional);
         self.row_lists.forget_ended();
         self.layers.borrow_mut().forget_decided(&provisional);
+        for key in commits.keys.iter().filter(|key| self.may_have(key)) {
+            self.layers.borrow_mut().all().for_each(|layer| layer.cut_committed(key, &lost));
+        }
         self.retain(|gap| {
-            let holds = holds(&mut gap.condition, &provisional);
+            let holds = outlasts(&mut gap.condition, &commits, index_of(&gap.start), &provisional);
             if !holds {
                 lost(gap);
             }
@@ -153,8 +170,9 @@ impl Gaps {
 
     /// The rows of an ingested SSTable become readable.
     pub fn note_ingested(&self, table: &TableMeta) {
-        let span = Some((table.smallest(), table.largest()));
-        self.note_load(span, table.single_provisional(), |first, last| table.overlaps(first, last));
+        let span = (table.smallest(), table.largest());
+        table.provisionals().iter().for_each(|version| self.spilled_keys.borrow_mut().note_span(*version, span));
+        self.note_load(Some(span), table.single_provisional(), |first, last| table.overlaps(first, last));
     }
 
     /// A loaded memtable is installed.
@@ -163,6 +181,7 @@ impl Gaps {
         first.seek(&[], Timestamp::MAX);
         last.seek_before(None);
         let span = first.entry().zip(last.entry()).map(|(first, last)| (first.key, last.key));
+        span.inspect(|span| self.spilled_keys.borrow_mut().note_bulk(memtable, *span));
         self.note_load(span, memtable.bulk(), |first, last| memtable.touches(first, last));
     }
 
@@ -195,13 +214,17 @@ impl Gaps {
     #[inline]
     pub fn note_batch(&self, version: Timestamp) -> Option<Undecided> {
         self.piles.note_versions(version);
-        if self.is_empty() { None } else { self.undecided(version).inspect(|_| self.split_keys.set(0)) }
+        self.undecided(version).inspect(|_| self.split_keys.set(0))
     }
 
     /// A key of that batch is written.
     #[inline]
     pub fn note_write(&self, key: &[u8], undecided: &Option<Undecided>) {
         self.trace.note_write(key);
+        self.empty_ranges.note_write(key);
+        if let Some(version) = undecided {
+            self.spilled_keys.borrow_mut().note_key(version.newest, key);
+        }
         if self.may_have(key) {
             self.cut(key, undecided);
         }

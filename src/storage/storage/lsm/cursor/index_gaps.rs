@@ -10,7 +10,7 @@ use std::{cmp::Ordering, ops::Range, rc::Rc};
 
 /// Up to so many adjacent gaps stay apart. One joined gap would be too new for a reader that is a single delete behind.
 const CHAIN_MAX: usize = 12;
-/// So many gaps with the newest undecided versions stay apart. Their commit would end the whole gap of an idle transaction.
+/// So many gaps with the newest undecided versions stay apart. Their transaction would find that a joined gap does not serve it.
 const NEW_CONDITIONS_MAX: usize = 32;
 /// After so many splits without a scan, a write keeps only one side of a gap, so that refilling a table stays cheap.
 const SPLITS_MAX: u32 = 256;

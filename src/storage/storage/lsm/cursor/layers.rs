@@ -59,6 +59,18 @@ impl Layer {
         }
     }
 
+    /// A provisional version of the key is committed. Shows `lost` the gap that had it.
+    pub fn cut_committed(&mut self, key: &[u8], lost: impl Fn(&Gap)) {
+        if let Some(index) = self.indexes.get_mut(&head_of(key, 0))
+            && let Some(at) = index.find(key).filter(|at| index.gaps[*at].condition.is_some())
+        {
+            let part = index.gaps[at].bytes() + 2 * key.len();
+            lost(&index.gaps[at]);
+            index.cut(at, key);
+            self.grow(part);
+        }
+    }
+
     pub fn join_undecided(&mut self) {
         self.indexes.values_mut().for_each(|index| index.join_undecided(&self.own));
     }

@@ -4,10 +4,12 @@
 //! Invariant: all versions of the key from `oldest` to `newest` are rolled back, or covered by the condition. A flush or a
 //! compaction gives a provisional version its commit time, so no version may have committed within that time either.
 
+use super::gaps::index_of;
 use super::index_gaps::Reader;
 use super::layers::{BYTES_MAX, KEPT_GAPS};
 use super::progress::Dead;
-use super::undecided::{Condition, Undecided, holds, serves};
+use super::spilled_keys::Commits;
+use super::undecided::{Condition, Undecided, holds, outlasts, serves};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::retention::{Resolution, Retention};
 use std::cell::{Cell, RefCell};
@@ -88,9 +90,12 @@ impl Piles {
     }
 
     /// Forgets the piles that a decision has ended.
-    pub fn forget_decided(&self) {
+    pub fn forget_decided(&self, commits: &Commits) {
         let provisional = self.retention.provisional.borrow();
-        self.known.borrow_mut().retain_mut(|pile| holds(&mut pile.condition, &provisional));
+        self.known.borrow_mut().retain_mut(|Known { key, condition, .. }| match commits.has(key) {
+            true => holds(condition, &provisional),
+            false => outlasts(condition, commits, index_of(key), &provisional),
+        });
     }
 
     /// Records a pile that lies directly on the version `base`.

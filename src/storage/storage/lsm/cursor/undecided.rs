@@ -3,10 +3,11 @@
 //!
 //! A transaction may have a version for each of its statements, so they are kept as a range of timestamps.
 
+use super::spilled_keys::Commits;
 use crate::base::time::Timestamp;
 use crate::storage::lsm::retention::{Decided, Provisional, Resolution};
 
-/// After a rollback, a gap with more versions than these is rather found again.
+/// After a decision, a gap with more versions than these is rather found again.
 const VERSIONS_LOOKED_AT: usize = 1024;
 
 /// Provisional versions that were open when a scan passed them.
@@ -26,6 +27,19 @@ impl Undecided {
     pub fn of(version: Timestamp, is_seen: bool, provisional: &Provisional) -> Undecided {
         let checked = provisional.last_decision();
         Undecided { oldest: version, newest: version, checked, has_seen: is_seen, has_unseen: !is_seen }
+    }
+
+    /// Stands for all that a reader has not seen, of which none was committed up to the decision `checked`.
+    pub fn any(checked: u64, provisional: &Provisional) -> Undecided {
+        // A version that is no longer registered is decided, and its decision may be later than `checked`.
+        let newest = if checked == provisional.last_decision() { provisional.newest() } else { Timestamp::MAX };
+        Undecided { oldest: Timestamp::MIN, newest, checked, has_seen: false, has_unseen: true }
+    }
+
+    /// Whether one of them that is not later than `last` may have been committed.
+    pub fn may_have_commit_up_to(&self, last: Timestamp, provisional: &Provisional) -> bool {
+        let versions = self.oldest..=self.newest.min(last);
+        !versions.is_empty() && provisional.decided_after(versions, self.checked) == Decided::Commit
     }
 
     /// Adds these to others.
@@ -86,19 +100,19 @@ impl Condition {
         self.versions.own(own).map_or(self.is_shared(), |own| Some(own) == self.own)
     }
 
-    /// Looks at the decisions since the last call. A rollback changes nothing for the readers that did not see its versions.
-    fn check(&mut self, provisional: &Provisional) -> Verdict {
+    /// Looks at the decisions since the last call. The keys of the commits of versions later than `cut_after` are cut out already.
+    fn check(&mut self, provisional: &Provisional, cut_after: Timestamp) -> Verdict {
         let Undecided { oldest, newest, checked, .. } = self.versions;
-        match provisional.decided_after(oldest..=newest, checked) {
-            Decided::Nothing => {}
-            Decided::Rollback if self.is_shared() => {
-                let mut versions = provisional.within(oldest, newest);
-                let is_open = |version| provisional.get(version) == Some(Resolution::Open);
-                if !versions.by_ref().take(VERSIONS_LOOKED_AT).any(is_open) {
-                    return if versions.next().is_none() { Verdict::Needless } else { Verdict::Broken };
-                }
+        if provisional.decided_after(oldest..=newest, checked) != Decided::Nothing {
+            let is_open = |version| provisional.get(version) == Some(Resolution::Open);
+            let mut versions = provisional.within(oldest, newest);
+            // A rollback changes nothing for the readers that did not see its versions, and takes a transaction's last ones first.
+            let has_own_ended = || self.own.is_none_or(|(_, last)| !is_open(last));
+            if self.versions.may_have_commit_up_to(cut_after, provisional) || !self.is_shared() && has_own_ended() {
+                return Verdict::Broken;
+            } else if self.is_shared() && !versions.by_ref().take(VERSIONS_LOOKED_AT).any(is_open) {
+                return if versions.next().is_none() { Verdict::Needless } else { Verdict::Broken };
             }
-            Decided::Rollback | Decided::Commit => return Verdict::Broken,
         }
         self.versions.checked = provisional.last_decision();
         Verdict::Holds
@@ -108,7 +122,27 @@ impl Condition {
 /// False once a decision may have brought rows. A condition that is no longer needed is removed.
 #[inline]
 pub fn holds(condition: &mut Option<Box<Condition>>, provisional: &Provisional) -> bool {
-    let Some(verdict) = condition.as_mut().map(|condition| condition.check(provisional)) else { return true };
+    holds_if_cut(condition, provisional, |_| Timestamp::MAX)
+}
+
+/// The same for keys of an index, none of which is among those that `commits` lists.
+pub fn outlasts(
+    condition: &mut Option<Box<Condition>>,
+    commits: &Commits,
+    index: u64,
+    provisional: &Provisional,
+) -> bool {
+    holds_if_cut(condition, provisional, |checked| commits.listed_after(index, checked))
+}
+
+#[inline]
+fn holds_if_cut(
+    condition: &mut Option<Box<Condition>>,
+    provisional: &Provisional,
+    cut_after: impl FnOnce(u64) -> Timestamp,
+) -> bool {
+    let check = |condition: &mut Box<Condition>| condition.check(provisional, cut_after(condition.versions.checked));
+    let Some(verdict) = condition.as_mut().map(check) else { return true };
     condition.take_if(|_| verdict == Verdict::Needless);
     verdict != Verdict::Broken
 }
@@ -123,7 +157,7 @@ pub fn serves(condition: &mut Option<Box<Condition>>, own: &[Timestamp], provisi
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Holds,
-    /// All its versions were rolled back.
+    /// All its versions were rolled back, or cut out.
     Needless,
     /// Its gap may have rows now.
     Broken,

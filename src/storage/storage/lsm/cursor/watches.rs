@@ -5,7 +5,7 @@
 //!
 //! Watches only choose where to look: no result depends on them.
 
-use super::gaps::{PARTITION_BITS, index_at, without_partition};
+use super::gaps::{PARTITION_BITS, index_at, index_of, without_partition};
 use super::index_gaps::{Gap, set_bound};
 use super::{Direction, Range, survey::Recorded};
 use crate::base::key::prefix_end;
@@ -237,9 +237,9 @@ impl Watches {
         }
     }
 
-    /// A decision has ended a gap.
+    /// A decision has ended or cut a gap.
     pub fn note_lost(&self, gap: &Gap) {
-        let index = without_partition(head_of(&gap.start, 0));
+        let index = index_of(&gap.start);
         for watch in self.watches.borrow_mut().iter_mut().filter(|it| it.index == index) {
             let (near, far) = gap.bounds(watch.forward);
             if watch.overlaps(near, far) {
@@ -251,7 +251,7 @@ impl Watches {
 
     /// A tombstone is written.
     pub fn note_delete(&self, key: &[u8]) {
-        let index = without_partition(head_of(key, 0));
+        let index = index_of(key);
         for watch in self.watches.borrow_mut().iter_mut().filter(|it| it.index == index && it.overlaps(key, key)) {
             if !watch.has_deletes() || watch.precedes(&watch.deleted, key) {
                 set_bound(&mut watch.deleted, key, false);

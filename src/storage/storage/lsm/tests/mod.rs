@@ -22,6 +22,7 @@ mod sample;
 mod seek;
 pub(crate) mod segments;
 mod settle;
+mod spilled_keys;
 mod undecided;
 mod versions;
 

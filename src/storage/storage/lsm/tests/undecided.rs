@@ -36,7 +36,7 @@ pub async fn scan_as(lsm: &Lsm, own: &[u64], direction: Direction) -> (usize, u6
     scan_at(lsm, 4, own, direction).await
 }
 
-async fn scan_at(lsm: &Lsm, snapshot: u64, own: &[u64], direction: Direction) -> (usize, u64, bool) {
+pub async fn scan_at(lsm: &Lsm, snapshot: u64, own: &[u64], direction: Direction) -> (usize, u64, bool) {
     let view = View { snapshot: Timestamp(snapshot), own: own.iter().copied().map(Timestamp).collect() };
     let (before, mut rows) = (lsm.statistics().skipped_entries, 0);
     let mut cursor =

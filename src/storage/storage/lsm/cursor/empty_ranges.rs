@@ -1,0 +1,293 @@
+//! Key ranges in which a transaction has found no row, because its buffer deletes them. Its later scans seek past those.
+//!
+//! They are no gaps, because the rows are live in the tree. They belong to the buffer, and become gaps when that is spilled.
+//!
+//! Invariant: the tree cuts each key out that gains a version, and the buffer each key that gets a value or is rolled back.
+
+use super::gaps::{bit_of, index_of};
+use super::index_gaps::{Gap, Moment, Reader};
+use super::undecided::{Condition, Undecided};
+use super::{layers::KEPT_GAPS, spilled_keys::Commits, trace::WriteMark};
+use crate::base::{key::successor, time::Timestamp};
+use crate::storage::lsm::head::{head_of, long_head_of, storage_of};
+use crate::storage::lsm::{Lsm, Provisional, View};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+use std::ops::{Range, RangeInclusive};
+use std::rc::{Rc, Weak};
+
+/// Each write of a value searches the indexes of its buffer.
+const INDEXES_MAX: usize = 16;
+/// Each write to the tree searches those of all buffers, if its index is among them.
+const TRACKED_MAX: usize = 128;
+/// The memory of one index, beyond which a cut ends its range.
+const BYTES_MAX: usize = 64 << 10;
+/// A scan's new range is discarded after so many writes to the tree for each of its deletes, and a few more.
+const REPLAYED_PER_DELETE: usize = 16;
+const REPLAYED_WRITES: usize = 64;
+
+/// The readers for which some ranges are empty.
+#[derive(Clone, Debug)]
+pub struct Readers {
+    /// The oldest snapshot, and the spilled versions that they see.
+    pub view: View,
+    /// The oldest statement.
+    pub statement: u32,
+    pub unseen: Unseen,
+}
+
+/// What a key range may have besides the versions that a reader sees.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Unseen {
+    /// Some are committed, so no later snapshot finds the range empty.
+    pub has_commits: bool,
+    /// If there may be any, the number of a decision up to which all commits are known.
+    pub decision: Option<u64>,
+}
+
+impl Unseen {
+    pub fn add(&mut self, other: Unseen) {
+        self.has_commits |= other.has_commits;
+        self.decision = self.decision.into_iter().chain(other.decision).min();
+    }
+}
+
+impl Readers {
+    fn include(&self, other: &Readers, provisional: &Provisional) -> bool {
+        let (oldest, snapshot) = (self.view.snapshot, other.view.snapshot);
+        (oldest == snapshot || oldest < snapshot && !self.unseen.has_commits)
+            && self.statement <= other.statement
+            && self.view.own == other.view.own
+            && !self.unseen.decision.is_some_and(|decision| provisional.may_have_committed_by(snapshot, decision))
+    }
+}
+
+/// The empty ranges of one buffer in one index.
+#[derive(Debug)]
+struct Ranges {
+    index: u64,
+    readers: Readers,
+    /// The end of each range by its start. No two overlap.
+    ends: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Has the first 16 bytes of all their keys, which spares most writes the search.
+    heads: RangeInclusive<u128>,
+    bytes: usize,
+}
+
+fn range_bytes(start: &[u8], end: &[u8]) -> usize {
+    2 * size_of::<Vec<u8>>() + start.len() + end.len()
+}
+
+impl Ranges {
+    fn new(readers: Readers, Range { start, end }: Range<Vec<u8>>) -> Ranges {
+        let (heads, bytes) = (long_head_of(&start, 0)..=long_head_of(&end, 0), range_bytes(&start, &end));
+        Ranges { index: index_of(&start), readers, ends: [(start, end)].into(), heads, bytes }
+    }
+
+    fn around(&self, key: &[u8]) -> Option<(&Vec<u8>, &Vec<u8>)> {
+        self.ends.range::<[u8], _>((Unbounded, Included(key))).next_back().filter(|(_, end)| key < end.as_slice())
+    }
+
+    fn take_around(&mut self, key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+        let start = self.around(key)?.0.clone();
+        self.ends.remove_entry(&start).inspect(|(start, end)| self.bytes -= range_bytes(start, end))
+    }
+
+    fn insert(&mut self, start: Vec<u8>, end: Vec<u8>) {
+        if start < end {
+            self.bytes += range_bytes(&start, &end);
+            self.ends.insert(start, end);
+        }
+    }
+
+    fn cut(&mut self, key: &[u8]) {
+        if self.heads.contains(&long_head_of(key, 0))
+            && let Some((start, end)) = self.take_around(key)
+            && self.bytes <= BYTES_MAX
+        {
+            self.insert(start, key.to_vec());
+            self.insert(successor(key), end);
+        }
+    }
+
+    /// Takes over the ranges of a reader that they serve, and joins those that overlap.
+    fn add(&mut self, mut found: Ranges) {
+        found.readers.unseen.add(self.readers.unseen);
+        self.readers = found.readers;
+        self.heads = *self.heads.start().min(found.heads.start())..=*self.heads.end().max(found.heads.end());
+        // New ranges have copies of buffered keys, so a short queue may keep them however long those are.
+        if self.bytes > BYTES_MAX && self.ends.len() > KEPT_GAPS {
+            (self.ends, self.bytes) = Default::default();
+        }
+        for (mut start, mut end) in found.ends {
+            if let Some((first, last)) = self.take_around(&start) {
+                (start, end) = (first, end.max(last));
+            }
+            for (first, last) in self.ends.extract_if(start.clone()..end.clone(), |_, _| true) {
+                self.bytes -= range_bytes(&first, &last);
+                end = end.max(last);
+            }
+            self.insert(start, end);
+        }
+    }
+
+    /// The condition of their gaps, if they are empty for a reader that sees the versions `own` and no buffer.
+    fn condition(&self, own: &[Timestamp], provisional: &Provisional) -> Option<Box<Condition>> {
+        let seen = |version: &Timestamp| Undecided::of(*version, true, provisional);
+        let unseen = self.readers.unseen.decision.map(|checked| Undecided::any(checked, provisional));
+        let versions = seen(own.first()?).with(own.last().map(seen)).with(unseen);
+        (!self.readers.unseen.has_commits).then(|| Condition::new(versions, own))
+    }
+}
+
+/// Those of one buffer, with the index that was added first in front.
+#[derive(Debug, Default)]
+pub struct EmptyRanges(Vec<Rc<RefCell<Ranges>>>);
+
+impl EmptyRanges {
+    /// The transaction writes a value, or rolls a write back.
+    #[inline]
+    pub fn cut(&self, key: &[u8]) {
+        self.0.iter().for_each(|ranges| ranges.borrow_mut().cut(key));
+    }
+
+    /// The ranges of an index, if they are empty for this reader.
+    fn of(&self, index: u64, reader: &Readers, lsm: &Lsm) -> Option<&RefCell<Ranges>> {
+        let ranges = self.0.iter().find(|ranges| ranges.borrow().index == index)?;
+        ranges.borrow().readers.include(reader, &lsm.retention().provisional.borrow()).then_some(ranges)
+    }
+
+    /// If the key lies in a range that is empty for the reader: what `pass` makes of its bounds. The reader gains what it has unseen.
+    pub fn follow<T>(
+        &self,
+        key: &[u8],
+        reader: &mut Readers,
+        lsm: &Lsm,
+        pass: impl FnOnce(Range<&[u8]>) -> Option<T>,
+    ) -> Option<T> {
+        let ranges = self.of(index_of(key), reader, lsm)?.borrow();
+        let (start, end) = ranges.around(key)?;
+        pass(start..end).inspect(|_| reader.unseen.add(ranges.readers.unseen))
+    }
+
+    /// Adds a range with so many deletes, without the keys that the tree has gained since its scan was `opened`.
+    pub fn add(&mut self, (range, deletes): (Range<Vec<u8>>, usize), reader: &Readers, opened: WriteMark, lsm: &Lsm) {
+        let (index, storage) = (index_of(&range.start), storage_of(&range.start));
+        if index_of(&range.end) != index {
+            return;
+        }
+        let mut found = Ranges::new(reader.clone(), range);
+        if !opened.replay(lsm, storage, REPLAYED_WRITES + REPLAYED_PER_DELETE * deletes, |key| found.cut(key)) {
+            return;
+        }
+        if let Some(known) = self.of(index, reader, lsm) {
+            return known.borrow_mut().add(found);
+        }
+        self.0.retain(|ranges| ranges.borrow().index != index);
+        if self.0.len() == INDEXES_MAX {
+            self.0.remove(0);
+        }
+        self.0.extend(lsm.engine().cleanup.gaps.empty_ranges.track(found));
+    }
+
+    /// The buffer is about to be spilled, and its transaction has spilled the versions `own` so far. The tree must get no other write
+    /// before [`SpilledRanges::into_gaps`].
+    pub fn into_spilled(self, own: &[Timestamp]) -> SpilledRanges {
+        let all = self.0.into_iter().filter_map(Rc::into_inner).map(RefCell::into_inner);
+        SpilledRanges(all.filter(|ranges| *ranges.readers.view.own == *own).collect())
+    }
+}
+
+/// Empty ranges that the versions of their own buffer do not cut.
+pub struct SpilledRanges(Vec<Ranges>);
+
+impl SpilledRanges {
+    /// The tree has the buffer's so many `writes` now, and `own` are all versions of the transaction.
+    pub fn into_gaps(self, own: &Rc<[Timestamp]>, writes: usize, lsm: &Lsm) {
+        let gaps = &lsm.engine().cleanup.gaps;
+        for ranges in self.0 {
+            let Some(condition) = ranges.condition(own, &lsm.retention().provisional.borrow()) else { continue };
+            let moment = Moment { snapshot: ranges.readers.view.snapshot, state: gaps.trace.state() };
+            let entries = writes.div_ceil(ranges.ends.len().max(1)) as u64;
+            let within_partition = ranges.ends.iter().filter(|(start, end)| head_of(start, 0) == head_of(end, 0));
+            let found = within_partition.map(|(start, end)| Gap {
+                condition: Some(condition.clone()),
+                ..Gap::new(start, end, moment, entries)
+            });
+            gaps.add_found(found, std::iter::empty(), &Reader { moment, own: own.clone() });
+        }
+    }
+}
+
+/// The empty ranges of all buffers of one tree.
+#[derive(Default)]
+pub struct TrackedRanges {
+    /// Each with its index.
+    all: RefCell<Vec<(u64, Weak<RefCell<Ranges>>)>>,
+    /// Has the bit of each of those indexes.
+    filter: Cell<u64>,
+}
+
+impl TrackedRanges {
+    /// `None` if there is no room.
+    fn track(&self, ranges: Ranges) -> Option<Rc<RefCell<Ranges>>> {
+        self.visit(|_| false, |_| ());
+        let (mut all, index) = (self.all.borrow_mut(), ranges.index);
+        (all.len() < TRACKED_MAX).then(|| Rc::new(RefCell::new(ranges))).inspect(|ranges| {
+            all.push((index, Rc::downgrade(ranges)));
+            self.filter.update(|filter| filter | bit_of(index));
+        })
+    }
+
+    /// Shows `each` the ranges of some indexes, and forgets those whose buffer has dropped them.
+    fn visit(&self, wants: impl Fn(u64) -> bool, mut each: impl FnMut(&mut Ranges)) {
+        let mut filter = 0;
+        self.all.borrow_mut().retain(|(index, ranges)| {
+            let Some(ranges) = ranges.upgrade() else { return false };
+            if wants(*index) {
+                each(&mut ranges.borrow_mut());
+            }
+            filter |= bit_of(*index);
+            true
+        });
+        self.filter.set(filter);
+    }
+
+    #[inline]
+    pub fn note_write(&self, key: &[u8]) {
+        if self.filter.get() != 0 {
+            self.cut(key);
+        }
+    }
+
+    #[inline(never)]
+    fn cut(&self, key: &[u8]) {
+        let written = index_of(key);
+        if self.filter.get() & bit_of(written) != 0 {
+            self.visit(|index| index == written, |ranges| ranges.cut(key));
+        }
+    }
+
+    /// The tree gains versions in bulk. `touches` tells whether any may lie between two keys.
+    pub fn note_load(&self, touches: impl Fn(&[u8], &[u8]) -> bool) {
+        let end_touched = |ranges: &mut Ranges| {
+            let touched = ranges.ends.extract_if(.., |start, end| touches(start, end));
+            ranges.bytes -= touched.map(|(start, end)| range_bytes(&start, &end)).sum::<usize>();
+        };
+        self.visit(|_| true, end_touched);
+    }
+
+    /// Cuts the committed keys out of the ranges that had unseen versions, so that those serve later snapshots too.
+    pub fn note_commits(&self, commits: &Commits, provisional: &Provisional) {
+        let cut_committed = |ranges: &mut Ranges| {
+            let Some(checked) = ranges.readers.unseen.decision else { return };
+            let listed_after = commits.listed_after(ranges.index, checked);
+            if !Undecided::any(checked, provisional).may_have_commit_up_to(listed_after, provisional) {
+                commits.keys.iter().for_each(|key| ranges.cut(key));
+                ranges.readers.unseen.decision = Some(provisional.last_decision());
+            }
+        };
+        self.visit(|_| true, cut_committed);
+    }
+}

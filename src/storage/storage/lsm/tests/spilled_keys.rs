@@ -1,0 +1,126 @@
+//! The commit of a transaction cuts only its own keys out of the gaps and piles of other open transactions.
+
+use super::gaps::DIRECTIONS;
+use super::undecided::{load, register, scan_at, spill};
+use super::{open, row_key, simulated, write_rows};
+use crate::base::time::Timestamp;
+use crate::env::Env;
+use crate::storage::log::LogPosition;
+use crate::storage::lsm::{Direction, Lsm, Options, Resolution};
+
+/// It lies among the versions of the idle transaction.
+const OTHER: u64 = 511;
+const COMMIT: u64 = 5000;
+
+/// An idle transaction has inserted or deleted 1,000 rows with even numbers, each in a statement of its own. Returns the versions
+/// of the reader that finds none of them.
+async fn beside_idle(env: &Env, deletes: bool) -> (Lsm, Vec<u64>) {
+    let lsm = open(env, &Options::new("/lsm", 64 << 20)).await;
+    let versions = Vec::from_iter((0..1000).map(|row| 10 + 2 * row));
+    for (row, version) in (0..).step_by(2).zip(&versions) {
+        write_rows(&lsm, 1, row..row + u64::from(deletes), Some(b"job"), 2);
+        spill(&lsm, row..row + 1, (!deletes).then_some(b"job"), *version);
+    }
+    (lsm, if deletes { versions } else { Vec::new() })
+}
+
+fn decide(lsm: &Lsm, resolution: Resolution) {
+    register(lsm, &[OTHER], resolution);
+    lsm.note_decisions();
+}
+
+#[test]
+fn a_commit_leaves_the_gap_of_an_idle_transaction_between_its_keys() {
+    let cases = [("spill", 0), ("spill", 3), ("spill", 200), ("load", 40)];
+    let cases = cases.into_iter().flat_map(|case| [(case, false), (case, true)]);
+    for (((way, jobs), deletes), direction) in cases.flat_map(|case| DIRECTIONS.map(|it| (case, it))) {
+        simulated(|env| async move {
+            let ((lsm, own), case) = (beside_idle(&env, deletes).await, (way, jobs, deletes, direction));
+            let rows = (0..jobs).map(|job| 10 * job + 1);
+            match way {
+                "spill" => spill(&lsm, rows, Some(b"job"), OTHER),
+                _ => load(&env, &lsm, rows, OTHER, false).await,
+            }
+            if way == "spill" {
+                // These displace no key of the queue.
+                write_rows(&lsm, 2, 0..5000, Some(b"ballast"), OTHER);
+            }
+            assert!(scan_at(&lsm, 4, &own, direction).await.1 >= 1000, "the control: {case:?}");
+            decide(&lsm, Resolution::Committed(Timestamp(COMMIT)));
+            let (rows, steps, _) = scan_at(&lsm, COMMIT, &own, direction).await;
+            assert!(rows as u64 == jobs && steps <= jobs + 2, "{case:?}: {rows} rows, {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_transaction_keeps_the_gap_of_its_deletes_when_another_rolls_back() {
+    simulated(|env| async move {
+        let (lsm, own) = beside_idle(&env, true).await;
+        spill(&lsm, 501..502, Some(b"job"), OTHER);
+        assert!(scan_at(&lsm, 4, &own, Direction::Forward).await.1 >= 1000, "the control");
+        decide(&lsm, Resolution::Aborted);
+        let (rows, steps, _) = scan_at(&lsm, 4, &own, Direction::Forward).await;
+        assert!(rows == 0 && steps <= 2, "{rows} rows, {steps} steps");
+
+        // A scan that began before its own rollback still has the versions in its view.
+        register(&lsm, &own[990..], Resolution::Aborted);
+        lsm.note_decisions();
+        assert_eq!(scan_at(&lsm, 4, &own, Direction::Forward).await.0, 10);
+        lsm.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_commit_whose_keys_are_not_all_known_ends_the_gap() {
+    for way in ["large", "large load", "sstables", "forgotten", "no notice", "reopened"] {
+        simulated(|env| async move {
+            let (mut lsm, _) = beside_idle(&env, false).await;
+            let jobs = if way.starts_with("large") { 1000 } else { 3 };
+            let rows = (0..jobs).map(|job| 2 * job + 1);
+            match way {
+                "large load" | "sstables" => load(&env, &lsm, rows, OTHER, way == "sstables").await,
+                _ => spill(&lsm, rows, Some(b"job"), OTHER),
+            }
+            if way == "forgotten" {
+                register(&lsm, &Vec::from_iter(10_000..15_000), Resolution::Open);
+                (10_000..15_000).for_each(|version| write_rows(&lsm, 2, version..version + 1, None, version));
+                assert!(lsm.engine().cleanup.gaps.spilled_keys.borrow().bytes() <= 256 << 10);
+            } else if way == "reopened" {
+                let options =
+                    Options { retention: lsm.engine().options.retention.clone(), ..Options::new("/lsm", 64 << 20) };
+                lsm.flush().await.unwrap();
+                lsm.close().await.unwrap();
+                lsm = open(&env, &options).await;
+            }
+            assert_eq!(scan_at(&lsm, 4, &[], Direction::Forward).await.0, 0);
+            register(&lsm, &[OTHER], Resolution::Committed(Timestamp(COMMIT)));
+            if way == "no notice" {
+                write_rows(&lsm, 2, 0..1, None, 3);
+                lsm.engine().cleanup.gaps.spilled_keys.borrow_mut().forget_decided(&Default::default());
+            }
+            lsm.note_decisions();
+            assert_eq!(scan_at(&lsm, COMMIT, &[], Direction::Forward).await.0 as u64, jobs, "{way}");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_commit_leaves_the_piles_on_other_rows() {
+    for direction in DIRECTIONS {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            write_rows(&lsm, 1, 0..10, Some(b"job"), 2);
+            (500..520).step_by(2).for_each(|version| spill(&lsm, 0..10, Some(b"taken"), version));
+            register(&lsm, &[OTHER], Resolution::Open);
+            lsm.apply([(&row_key(1, 50)[..], Some(&b"job"[..]))], Timestamp(OTHER), LogPosition(600));
+            assert!(scan_at(&lsm, 4, &[], direction).await.1 >= 100, "the control");
+            decide(&lsm, Resolution::Committed(Timestamp(COMMIT)));
+            let (rows, steps, _) = scan_at(&lsm, COMMIT, &[], direction).await;
+            assert!(rows == 11 && steps <= 20, "{direction:?}: {rows} rows, {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
