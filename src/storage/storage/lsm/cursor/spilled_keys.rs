@@ -168,3 +168,22 @@ impl Commits {
         self.keys.binary_search_by(|listed| listed[..].cmp(key)).is_ok()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::lsm::tests::row_key;
+
+    /// A scan that was open during a commit may record its condition after the notice.
+    #[test]
+    fn a_notice_lists_only_the_commits_since_the_last_one() {
+        let (mut spilled, mut provisional, key) = (SpilledKeys::default(), Provisional::default(), row_key(1, 0));
+        spilled.note_key(Timestamp(5), &key);
+        provisional.set(Timestamp(5), Resolution::Committed(Timestamp(6)));
+        let [first, second] = [(); 2].map(|()| spilled.take_commits(&provisional));
+        assert!(first.has(&key) && !second.has(&key) && spilled.bytes() == 0);
+        let listed =
+            [(&first, 0), (&second, 0), (&second, 1)].map(|(it, checked)| it.listed_after(index_of(&key), checked));
+        assert_eq!(listed, [Timestamp::MIN, Timestamp::MAX, Timestamp::MIN]);
+    }
+}

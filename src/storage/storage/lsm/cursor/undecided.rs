@@ -162,3 +162,19 @@ enum Verdict {
     /// Its gap may have rows now.
     Broken,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An earlier statement of the transaction does not see its deletes either.
+    #[test]
+    fn a_joined_condition_serves_only_the_readers_of_both() {
+        let (provisional, own) = (Provisional::default(), [Timestamp(5), Timestamp(20)]);
+        let shared = Condition::new(Undecided::of(Timestamp(10), false, &provisional), &own);
+        let private = Condition::new(Undecided::of(Timestamp(20), true, &provisional), &own);
+        for joined in [shared.joined(&private, &own), private.joined(&shared, &own)] {
+            assert_eq!([2, 1, 0].map(|seen| joined.as_ref().unwrap().admits(&own[..seen])), [true, false, false]);
+        }
+    }
+}

@@ -7,6 +7,7 @@ mod conflicts;
 mod crash;
 mod damage;
 mod deleted;
+mod empty_ranges;
 mod gap_model;
 mod gaps;
 mod golden;

@@ -24,6 +24,10 @@ async fn beside_idle(env: &Env, deletes: bool) -> (Lsm, Vec<u64>) {
     (lsm, if deletes { versions } else { Vec::new() })
 }
 
+fn listed_bytes(lsm: &Lsm) -> usize {
+    lsm.engine().cleanup.gaps.spilled_keys.borrow().bytes()
+}
+
 fn decide(lsm: &Lsm, resolution: Resolution) {
     register(lsm, &[OTHER], resolution);
     lsm.note_decisions();
@@ -86,7 +90,7 @@ fn a_commit_whose_keys_are_not_all_known_ends_the_gap() {
             if way == "forgotten" {
                 register(&lsm, &Vec::from_iter(10_000..15_000), Resolution::Open);
                 (10_000..15_000).for_each(|version| write_rows(&lsm, 2, version..version + 1, None, version));
-                assert!(lsm.engine().cleanup.gaps.spilled_keys.borrow().bytes() <= 256 << 10);
+                assert!(listed_bytes(&lsm) <= 256 << 10);
             } else if way == "reopened" {
                 let options =
                     Options { retention: lsm.engine().options.retention.clone(), ..Options::new("/lsm", 64 << 20) };
@@ -97,8 +101,11 @@ fn a_commit_whose_keys_are_not_all_known_ends_the_gap() {
             assert_eq!(scan_at(&lsm, 4, &[], Direction::Forward).await.0, 0);
             register(&lsm, &[OTHER], Resolution::Committed(Timestamp(COMMIT)));
             if way == "no notice" {
-                write_rows(&lsm, 2, 0..1, None, 3);
-                lsm.engine().cleanup.gaps.spilled_keys.borrow_mut().forget_decided(&Default::default());
+                // As on a follower: a flush frees the keys of the oldest versions, if those are decided.
+                register(&lsm, &Vec::from_iter((10..OTHER).step_by(2)), Resolution::Aborted);
+                let before = listed_bytes(&lsm);
+                lsm.flush().await.unwrap();
+                assert!(listed_bytes(&lsm) < before);
             }
             lsm.note_decisions();
             assert_eq!(scan_at(&lsm, COMMIT, &[], Direction::Forward).await.0 as u64, jobs, "{way}");
