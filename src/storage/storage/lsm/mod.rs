@@ -389,7 +389,7 @@ impl Lsm {
         found
     }
 
-    /// Tells that provisional versions were decided: what they are in can be settled, and the gaps that have them end.
+    /// Tells that provisional versions were decided: what they are in can be settled, and gaps lose their keys or end.
     pub fn note_decisions(&self) {
         self.engine().compaction_wanted.set();
         self.engine().cleanup.note_decision();

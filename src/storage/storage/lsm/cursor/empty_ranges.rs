@@ -11,7 +11,7 @@ use super::{layers::KEPT_GAPS, spilled_keys::Commits, trace::WriteMark};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::head::{head_of, long_head_of, storage_of};
 use crate::storage::lsm::{Lsm, Provisional, View};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::{Range, RangeInclusive};
@@ -19,8 +19,10 @@ use std::rc::{Rc, Weak};
 
 /// Each write of a value searches the indexes of its buffer.
 const INDEXES_MAX: usize = 16;
-/// Each write to the tree searches those of all buffers, if its index is among them.
+/// Each write to the tree searches those of all buffers, if its index is among them. The least recently used make room.
 const TRACKED_MAX: usize = 128;
+/// After so many writes to their index without a scan, ranges cost the writers more than they would save a poll.
+const IDLE_WRITES_MAX: u32 = 8192;
 /// The memory of one index, beyond which a cut ends its range.
 const BYTES_MAX: usize = 64 << 10;
 /// A scan's new range is discarded after so many writes to the tree for each of its deletes, and a few more.
@@ -73,6 +75,12 @@ struct Ranges {
     /// Has the first 16 bytes of all their keys, which spares most writes the search.
     heads: RangeInclusive<u128>,
     bytes: usize,
+    /// The writes to their index since a scan last used them.
+    idle_writes: u32,
+    /// See [`TrackedRanges::count_use`].
+    used_at: u64,
+    /// Once the tree has dropped them, they stay empty.
+    is_dropped: bool,
 }
 
 fn range_bytes(start: &[u8], end: &[u8]) -> usize {
@@ -82,7 +90,20 @@ fn range_bytes(start: &[u8], end: &[u8]) -> usize {
 impl Ranges {
     fn new(readers: Readers, Range { start, end }: Range<Vec<u8>>) -> Ranges {
         let (heads, bytes) = (long_head_of(&start, 0)..=long_head_of(&end, 0), range_bytes(&start, &end));
-        Ranges { index: index_of(&start), readers, ends: [(start, end)].into(), heads, bytes }
+        Ranges {
+            index: index_of(&start),
+            readers,
+            ends: [(start, end)].into(),
+            heads,
+            bytes,
+            idle_writes: 0,
+            used_at: 0,
+            is_dropped: false,
+        }
+    }
+
+    fn drop_all(&mut self) {
+        (self.ends, self.bytes, self.is_dropped) = (BTreeMap::new(), 0, true);
     }
 
     fn around(&self, key: &[u8]) -> Option<(&Vec<u8>, &Vec<u8>)> {
@@ -153,9 +174,13 @@ impl EmptyRanges {
     }
 
     /// The ranges of an index, if they are empty for this reader.
-    fn of(&self, index: u64, reader: &Readers, lsm: &Lsm) -> Option<&RefCell<Ranges>> {
-        let ranges = self.0.iter().find(|ranges| ranges.borrow().index == index)?;
-        ranges.borrow().readers.include(reader, &lsm.retention().provisional.borrow()).then_some(ranges)
+    fn of(&self, index: u64, reader: &Readers, lsm: &Lsm) -> Option<RefMut<'_, Ranges>> {
+        let mut ranges = self.0.iter().map(|ranges| ranges.borrow_mut()).find(|ranges| ranges.index == index)?;
+        if ranges.is_dropped || !ranges.readers.include(reader, &lsm.retention().provisional.borrow()) {
+            return None;
+        }
+        (ranges.idle_writes, ranges.used_at) = (0, lsm.engine().cleanup.gaps.empty_ranges.count_use());
+        Some(ranges)
     }
 
     /// If the key lies in a range that is empty for the reader: what `pass` makes of its bounds. The reader gains what it has unseen.
@@ -166,7 +191,7 @@ impl EmptyRanges {
         lsm: &Lsm,
         pass: impl FnOnce(Range<&[u8]>) -> Option<T>,
     ) -> Option<T> {
-        let ranges = self.of(index_of(key), reader, lsm)?.borrow();
+        let ranges = self.of(index_of(key), reader, lsm)?;
         let (start, end) = ranges.around(key)?;
         pass(start..end).inspect(|_| reader.unseen.add(ranges.readers.unseen))
     }
@@ -181,14 +206,14 @@ impl EmptyRanges {
         if !opened.replay(lsm, storage, REPLAYED_WRITES + REPLAYED_PER_DELETE * deletes, |key| found.cut(key)) {
             return;
         }
-        if let Some(known) = self.of(index, reader, lsm) {
-            return known.borrow_mut().add(found);
+        if let Some(mut known) = self.of(index, reader, lsm) {
+            return known.add(found);
         }
         self.0.retain(|ranges| ranges.borrow().index != index);
         if self.0.len() == INDEXES_MAX {
             self.0.remove(0);
         }
-        self.0.extend(lsm.engine().cleanup.gaps.empty_ranges.track(found));
+        self.0.push(lsm.engine().cleanup.gaps.empty_ranges.track(found));
     }
 
     /// The buffer is about to be spilled, and its transaction has spilled the versions `own` so far. The tree must get no other write
@@ -227,26 +252,44 @@ pub struct TrackedRanges {
     all: RefCell<Vec<(u64, Weak<RefCell<Ranges>>)>>,
     /// Has the bit of each of those indexes.
     filter: Cell<u64>,
+    uses: Cell<u64>,
 }
 
 impl TrackedRanges {
-    /// `None` if there is no room.
-    fn track(&self, ranges: Ranges) -> Option<Rc<RefCell<Ranges>>> {
-        self.visit(|_| false, |_| ());
-        let (mut all, index) = (self.all.borrow_mut(), ranges.index);
-        (all.len() < TRACKED_MAX).then(|| Rc::new(RefCell::new(ranges))).inspect(|ranges| {
-            all.push((index, Rc::downgrade(ranges)));
-            self.filter.update(|filter| filter | bit_of(index));
-        })
+    /// Numbers the uses of all ranges.
+    fn count_use(&self) -> u64 {
+        self.uses.update(|uses| uses + 1);
+        self.uses.get()
     }
 
-    /// Shows `each` the ranges of some indexes, and forgets those whose buffer has dropped them.
+    fn track(&self, ranges: Ranges) -> Rc<RefCell<Ranges>> {
+        let mut oldest = u64::MAX;
+        self.visit(|_| true, |known| oldest = oldest.min(known.used_at));
+        if self.all.borrow().len() >= TRACKED_MAX {
+            let drop_oldest = |known: &mut Ranges| {
+                if known.used_at == oldest {
+                    known.drop_all();
+                }
+            };
+            self.visit(|_| true, drop_oldest);
+        }
+        let (index, ranges) = (ranges.index, Rc::new(RefCell::new(Ranges { used_at: self.count_use(), ..ranges })));
+        self.all.borrow_mut().push((index, Rc::downgrade(&ranges)));
+        self.filter.update(|filter| filter | bit_of(index));
+        ranges
+    }
+
+    /// Shows `each` the ranges of some indexes, and forgets those that it or their buffer has dropped.
     fn visit(&self, wants: impl Fn(u64) -> bool, mut each: impl FnMut(&mut Ranges)) {
         let mut filter = 0;
         self.all.borrow_mut().retain(|(index, ranges)| {
             let Some(ranges) = ranges.upgrade() else { return false };
             if wants(*index) {
-                each(&mut ranges.borrow_mut());
+                let mut ranges = ranges.borrow_mut();
+                each(&mut ranges);
+                if ranges.is_dropped {
+                    return false;
+                }
             }
             filter |= bit_of(*index);
             true
@@ -265,7 +308,11 @@ impl TrackedRanges {
     fn cut(&self, key: &[u8]) {
         let written = index_of(key);
         if self.filter.get() & bit_of(written) != 0 {
-            self.visit(|index| index == written, |ranges| ranges.cut(key));
+            let cut = |ranges: &mut Ranges| {
+                ranges.idle_writes += 1;
+                if ranges.idle_writes > IDLE_WRITES_MAX { ranges.drop_all() } else { ranges.cut(key) }
+            };
+            self.visit(|index| index == written, cut);
         }
     }
 

@@ -182,8 +182,8 @@ impl IndexGaps {
         (1..=at).rev().find(is_break).unwrap_or(0)..(at + 1..self.gaps.len()).find(is_break).unwrap_or(self.gaps.len())
     }
 
-    /// An open transaction has written a key of this gap. If it `may_split`, the key gets a gap of its own, so that the commit leaves
-    /// the rest. Tells whether it has.
+    /// An open transaction has written a key of this gap. If it `may_split`, the key gets a gap of its own, so that the rest still
+    /// serves that transaction. Tells whether it has.
     pub fn note_undecided(&mut self, at: usize, key: &[u8], version: Undecided, may_split: bool) -> bool {
         let gap = &mut self.gaps[at];
         if gap.is_private() {

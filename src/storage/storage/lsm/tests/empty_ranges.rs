@@ -41,9 +41,23 @@ fn a_write_cuts_its_key_and_a_load_ends_the_ranges_that_it_touches() {
 fn the_ranges_of_a_tree_are_bounded() {
     simulated(|env| async move {
         let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        let mut all = Vec::from_iter((0..130).map(|_| ranges_of(&lsm, &[0..5, 10..10_000])));
-        assert_eq!(all.iter().filter(|ranges| has(ranges, 1, &lsm)).count(), 128);
-        all.clear();
+        let mut all = vec![ranges_of(&lsm, &[0..5, 6..9])];
+        for _ in 1..130 {
+            assert!(has(&all[0], 1, &lsm));
+            all.push(ranges_of(&lsm, &[0..5, 6..9]));
+        }
+        assert_eq!(Vec::from_iter((0..130).filter(|place| !has(&all[*place], 1, &lsm))), [1, 2]);
+
+        // Those in use outlast any number of writes. An evicted buffer may find new ones, which the tree cuts again.
+        for rows in [20_000..25_000, 25_000..30_000] {
+            write_rows(&lsm, 1, rows, Some(b"job"), 5);
+            assert!(has(&all[0], 1, &lsm));
+        }
+        all[1].add((row_key(1, 0)..row_key(1, 5), 2), &reader(), WriteMark::now(&lsm), &lsm);
+        write_rows(&lsm, 1, 2..3, Some(b"job"), 5);
+        assert_eq!(Vec::from_iter((0..130).filter(|place| has(&all[*place], 1, &lsm))), [0, 1]);
+        assert!(!has(&all[1], 2, &lsm));
+
         let ranges = ranges_of(&lsm, &[0..5, 10..10_000]);
         (10..10_000).step_by(2).for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 5));
         let pieces = (11..10_000).step_by(2).filter(|row| has(&ranges, *row, &lsm)).count();
