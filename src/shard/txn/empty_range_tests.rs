@@ -195,9 +195,13 @@ impl Model {
 
     /// The steps of a scan of all rows in a new statement.
     async fn steps(&mut self, direction: Direction) -> u64 {
+        self.steps_at(0, direction).await
+    }
+
+    async fn steps_at(&mut self, age: usize, direction: Direction) -> u64 {
         let before = self.transactions.lsm().statistics().skipped_entries;
         self.statement += 1;
-        self.readings = vec![self.open((0, self.statement), (0, 9999), direction).await];
+        self.readings = vec![self.open((age, self.statement), (0, 9999), direction).await];
         assert!(self.read(0, 9999).await);
         self.transactions.lsm().statistics().skipped_entries - before
     }
@@ -281,6 +285,24 @@ fn ranges_outlast_a_rollback_and_a_spill() {
             assert!(model.steps(direction).await <= 2);
             model.end_other(true).await;
             assert!(model.steps(direction).await <= 3);
+        });
+    }
+}
+
+#[test]
+fn ranges_with_newer_commits_outlast_a_spill() {
+    for direction in [Direction::Forward, Direction::Backward] {
+        simulate(|env| async move {
+            let mut model = Model::new(&env, 1, 200).await;
+            model.commit_one(51, true).await;
+            for row in (0..200).step_by(2) {
+                model.write_own(row, None).await;
+            }
+            assert!(model.steps_at(1, direction).await >= 100, "the control");
+            model.write_own(500, Some(BUFFER_BYTES)).await;
+            let steps = model.steps_at(1, direction).await;
+            assert!(steps <= 2, "{direction:?}: {steps} steps");
+            assert!(model.steps(direction).await >= 100, "a later snapshot has the new row");
         });
     }
 }

@@ -128,7 +128,7 @@ impl Transactions {
             open.own = open.spilled.iter().map(|(_, version)| *version).collect();
             open.key_preserving.extend(key_preserving);
             open.spills += 1;
-            empty_ranges.into_gaps(&open.own, writes, &self.0.lsm);
+            empty_ranges.hand_over(&open.own, writes, &self.0.lsm);
         }
         Ok(Tried::Done(()))
     }

@@ -1,13 +1,14 @@
 //! Key ranges in which a transaction has found no row, because its buffer deletes them. Its later scans seek past those.
 //!
-//! They are no gaps, because the rows are live in the tree. They belong to the buffer, and become gaps when that is spilled.
+//! They are no gaps, because the rows are live in the tree. They belong to the buffer, and become gaps or row lists when that is spilled.
 //!
 //! Invariant: the tree cuts each key out that gains a version, and the buffer each key that gets a value or is rolled back.
 
 use super::gaps::{bit_of, index_of};
 use super::index_gaps::{Gap, Moment, Reader};
+use super::row_lists::RowList;
 use super::undecided::{Condition, Undecided};
-use super::{layers::KEPT_GAPS, spilled_keys::Commits, trace::WriteMark};
+use super::{layers::KEPT_GAPS, spilled_keys::Decisions, trace::WriteMark};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::head::{head_of, long_head_of, storage_of};
 use crate::storage::lsm::{Lsm, Provisional, View};
@@ -19,9 +20,9 @@ use std::rc::{Rc, Weak};
 
 /// Each write of a value searches the indexes of its buffer.
 const INDEXES_MAX: usize = 16;
-/// Each write to the tree searches those of all buffers, if its index is among them. The least recently used make room.
+/// Each write to the tree searches those of all buffers, if its index is among them.
 const TRACKED_MAX: usize = 128;
-/// After so many writes to their index without a scan, ranges cost the writers more than they would save a poll.
+/// After so many writes among them without a scan, ranges cost the writers more than they would save a poll.
 const IDLE_WRITES_MAX: u32 = 8192;
 /// The memory of one index, beyond which a cut ends its range.
 const BYTES_MAX: usize = 64 << 10;
@@ -75,10 +76,8 @@ struct Ranges {
     /// Has the first 16 bytes of all their keys, which spares most writes the search.
     heads: RangeInclusive<u128>,
     bytes: usize,
-    /// The writes to their index since a scan last used them.
+    /// The writes within `heads` since a scan last looked them up.
     idle_writes: u32,
-    /// See [`TrackedRanges::count_use`].
-    used_at: u64,
     /// Once the tree has dropped them, they stay empty.
     is_dropped: bool,
 }
@@ -97,7 +96,6 @@ impl Ranges {
             heads,
             bytes,
             idle_writes: 0,
-            used_at: 0,
             is_dropped: false,
         }
     }
@@ -153,12 +151,23 @@ impl Ranges {
         }
     }
 
-    /// The condition of their gaps, if they are empty for a reader that sees the versions `own` and no buffer.
-    fn condition(&self, own: &[Timestamp], provisional: &Provisional) -> Option<Box<Condition>> {
+    /// Their gaps for a reader that sees the spilled buffer, which had so many `writes`.
+    fn gaps(&self, reader: &Reader, writes: usize, provisional: &Provisional) -> impl Iterator<Item = Gap> {
         let seen = |version: &Timestamp| Undecided::of(*version, true, provisional);
         let unseen = self.readers.unseen.decision.map(|checked| Undecided::any(checked, provisional));
-        let versions = seen(own.first()?).with(own.last().map(seen)).with(unseen);
-        (!self.readers.unseen.has_commits).then(|| Condition::new(versions, own))
+        let versions = reader.own.first().map(|first| seen(first).with(reader.own.last().map(seen)).with(unseen));
+        let condition = versions.map(|versions| Condition::new(versions, &reader.own));
+        let entries = writes.div_ceil(self.ends.len().max(1)) as u64;
+        self.ends.iter().filter(|(start, end)| head_of(start, 0) == head_of(end, 0)).filter_map(move |(start, end)| {
+            Some(Gap { condition: Some(condition.clone()?), ..Gap::new(start, end, reader.moment, entries) })
+        })
+    }
+
+    /// The row lists of the first and the last. A scan follows only the list that it comes to first.
+    fn row_lists(&self, view: &View, provisional: &Provisional) -> impl Iterator<Item = RowList> {
+        let (mut ranges, checked) = (self.ends.iter(), self.readers.unseen.decision.unwrap_or_default());
+        let outer = ranges.next().into_iter().chain(ranges.next_back());
+        outer.map(move |(start, end)| RowList::empty(view.clone(), start.clone()..end.clone(), checked, provisional))
     }
 }
 
@@ -179,7 +188,7 @@ impl EmptyRanges {
         if ranges.is_dropped || !ranges.readers.include(reader, &lsm.retention().provisional.borrow()) {
             return None;
         }
-        (ranges.idle_writes, ranges.used_at) = (0, lsm.engine().cleanup.gaps.empty_ranges.count_use());
+        ranges.idle_writes = 0;
         Some(ranges)
     }
 
@@ -209,7 +218,7 @@ impl EmptyRanges {
         if let Some(mut known) = self.of(index, reader, lsm) {
             return known.add(found);
         }
-        self.0.retain(|ranges| ranges.borrow().index != index);
+        self.0.retain(|ranges| ranges.borrow().index != index && !ranges.borrow().is_dropped);
         if self.0.len() == INDEXES_MAX {
             self.0.remove(0);
         }
@@ -217,7 +226,7 @@ impl EmptyRanges {
     }
 
     /// The buffer is about to be spilled, and its transaction has spilled the versions `own` so far. The tree must get no other write
-    /// before [`SpilledRanges::into_gaps`].
+    /// before [`SpilledRanges::hand_over`].
     pub fn into_spilled(self, own: &[Timestamp]) -> SpilledRanges {
         let all = self.0.into_iter().filter_map(Rc::into_inner).map(RefCell::into_inner);
         SpilledRanges(all.filter(|ranges| *ranges.readers.view.own == *own).collect())
@@ -229,18 +238,17 @@ pub struct SpilledRanges(Vec<Ranges>);
 
 impl SpilledRanges {
     /// The tree has the buffer's so many `writes` now, and `own` are all versions of the transaction.
-    pub fn into_gaps(self, own: &Rc<[Timestamp]>, writes: usize, lsm: &Lsm) {
-        let gaps = &lsm.engine().cleanup.gaps;
+    pub fn hand_over(self, own: &Rc<[Timestamp]>, writes: usize, lsm: &Lsm) {
+        let (gaps, provisional) = (&lsm.engine().cleanup.gaps, lsm.retention().provisional.borrow());
         for ranges in self.0 {
-            let Some(condition) = ranges.condition(own, &lsm.retention().provisional.borrow()) else { continue };
-            let moment = Moment { snapshot: ranges.readers.view.snapshot, state: gaps.trace.state() };
-            let entries = writes.div_ceil(ranges.ends.len().max(1)) as u64;
-            let within_partition = ranges.ends.iter().filter(|(start, end)| head_of(start, 0) == head_of(end, 0));
-            let found = within_partition.map(|(start, end)| Gap {
-                condition: Some(condition.clone()),
-                ..Gap::new(start, end, moment, entries)
-            });
-            gaps.add_found(found, std::iter::empty(), &Reader { moment, own: own.clone() });
+            let snapshot = ranges.readers.view.snapshot;
+            if ranges.readers.unseen.has_commits {
+                let view = View { snapshot, own: own.clone() };
+                ranges.row_lists(&view, &provisional).for_each(|list| gaps.row_lists.replace(list));
+            } else {
+                let reader = Reader { moment: Moment { snapshot, state: gaps.trace.state() }, own: own.clone() };
+                gaps.add_found(ranges.gaps(&reader, writes, &provisional), std::iter::empty(), &reader);
+            }
         }
     }
 }
@@ -252,28 +260,19 @@ pub struct TrackedRanges {
     all: RefCell<Vec<(u64, Weak<RefCell<Ranges>>)>>,
     /// Has the bit of each of those indexes.
     filter: Cell<u64>,
-    uses: Cell<u64>,
+    evictions: Cell<u64>,
 }
 
 impl TrackedRanges {
-    /// Numbers the uses of all ranges.
-    fn count_use(&self) -> u64 {
-        self.uses.update(|uses| uses + 1);
-        self.uses.get()
-    }
-
     fn track(&self, ranges: Ranges) -> Rc<RefCell<Ranges>> {
-        let mut oldest = u64::MAX;
-        self.visit(|_| true, |known| oldest = oldest.min(known.used_at));
+        self.visit(|_| false, |_| ());
         if self.all.borrow().len() >= TRACKED_MAX {
-            let drop_oldest = |known: &mut Ranges| {
-                if known.used_at == oldest {
-                    known.drop_all();
-                }
-            };
-            self.visit(|_| true, drop_oldest);
+            // Transactions poll in turns, so the least recently used ranges would be those that are needed next.
+            self.evictions.update(|count| count.wrapping_add(0x9e37_79b9_7f4a_7c15));
+            let (_, evicted) = self.all.borrow_mut().remove((self.evictions.get() >> u32::BITS) as usize % TRACKED_MAX);
+            evicted.upgrade().inspect(|evicted| evicted.borrow_mut().drop_all());
         }
-        let (index, ranges) = (ranges.index, Rc::new(RefCell::new(Ranges { used_at: self.count_use(), ..ranges })));
+        let (index, ranges) = (ranges.index, Rc::new(RefCell::new(ranges)));
         self.all.borrow_mut().push((index, Rc::downgrade(&ranges)));
         self.filter.update(|filter| filter | bit_of(index));
         ranges
@@ -309,7 +308,7 @@ impl TrackedRanges {
         let written = index_of(key);
         if self.filter.get() & bit_of(written) != 0 {
             let cut = |ranges: &mut Ranges| {
-                ranges.idle_writes += 1;
+                ranges.idle_writes += u32::from(ranges.heads.contains(&long_head_of(key, 0)));
                 if ranges.idle_writes > IDLE_WRITES_MAX { ranges.drop_all() } else { ranges.cut(key) }
             };
             self.visit(|index| index == written, cut);
@@ -326,12 +325,12 @@ impl TrackedRanges {
     }
 
     /// Cuts the committed keys out of the ranges that had unseen versions, so that those serve later snapshots too.
-    pub fn note_commits(&self, commits: &Commits, provisional: &Provisional) {
+    pub fn note_decisions(&self, decisions: &Decisions, provisional: &Provisional) {
         let cut_committed = |ranges: &mut Ranges| {
             let Some(checked) = ranges.readers.unseen.decision else { return };
-            let listed_after = commits.listed_after(ranges.index, checked);
+            let listed_after = decisions.listed_after(ranges.index, checked);
             if !Undecided::any(checked, provisional).may_have_commit_up_to(listed_after, provisional) {
-                commits.keys.iter().for_each(|key| ranges.cut(key));
+                decisions.committed().for_each(|key| ranges.cut(key));
                 ranges.readers.unseen.decision = Some(provisional.last_decision());
             }
         };

@@ -151,16 +151,18 @@ impl Gaps {
     /// The piles, layers and row lists that a decision has ended go too.
     pub fn forget_decided(&self, lost: impl Fn(&Gap)) {
         let provisional = self.retention.provisional.borrow();
-        let commits = self.spilled_keys.borrow_mut().take_commits(&provisional);
-        self.piles.forget_decided(&commits);
-        self.empty_ranges.note_commits(&commits, &provisional);
+        let decisions = self.spilled_keys.borrow_mut().take_decided(&provisional);
+        self.piles.forget_decided(&decisions);
+        self.empty_ranges.note_decisions(&decisions, &provisional);
+        self.row_lists.note_rollback(&decisions);
         self.row_lists.forget_ended();
         self.layers.borrow_mut().forget_decided(&provisional);
-        for key in commits.keys.iter().filter(|key| self.may_have(key)) {
-            self.layers.borrow_mut().all().for_each(|layer| layer.cut_committed(key, &lost));
+        for layer in self.layers.borrow_mut().all().filter(|layer| !layer.indexes.is_empty()) {
+            layer.note_rollback(&decisions, &provisional);
+            layer.cut_committed(&decisions, &lost);
         }
         self.retain(|gap| {
-            let holds = outlasts(&mut gap.condition, &commits, index_of(&gap.start), &provisional);
+            let holds = outlasts(&mut gap.condition, &decisions, index_of(&gap.start), &provisional);
             if !holds {
                 lost(gap);
             }

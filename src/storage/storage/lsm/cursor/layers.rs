@@ -5,7 +5,9 @@
 //!
 //! Invariant: every layer gets every write. So any layer is right for any reader, and the choice only saves steps.
 
+use super::gaps::without_partition;
 use super::index_gaps::{Gap, IndexGaps, Reader};
+use super::spilled_keys::{Decisions, kept_by_rollback};
 use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::retention::{Provisional, Resolution};
@@ -59,16 +61,36 @@ impl Layer {
         }
     }
 
-    /// A provisional version of the key is committed. Shows `lost` the gap that had it.
-    pub fn cut_committed(&mut self, key: &[u8], lost: impl Fn(&Gap)) {
+    /// Cuts a key out of its gap, if a decision has changed it for that gap's readers.
+    fn cut_if(&mut self, key: &[u8], is_changed: impl Fn(&Gap) -> bool) {
         if let Some(index) = self.indexes.get_mut(&head_of(key, 0))
-            && let Some(at) = index.find(key).filter(|at| index.gaps[*at].condition.is_some())
+            && let Some(at) = index.find(key).filter(|at| is_changed(&index.gaps[*at]))
         {
             let part = index.gaps[at].bytes() + 2 * key.len();
-            lost(&index.gaps[at]);
             index.cut(at, key);
             self.grow(part);
         }
+    }
+
+    /// Cuts the committed keys out, and shows `lost` each gap that had one.
+    pub fn cut_committed(&mut self, decisions: &Decisions, lost: impl Fn(&Gap)) {
+        for key in decisions.committed() {
+            self.cut_if(key, |gap| gap.condition.as_ref().inspect(|_| lost(gap)).is_some());
+        }
+    }
+
+    /// If its transaction has rolled back to a savepoint, its gaps lose the keys of the undone versions, and serve it again.
+    pub fn note_rollback(&mut self, decisions: &Decisions, provisional: &Provisional) {
+        let Some(kept) = kept_by_rollback(&self.own, provisional) else { return };
+        decisions.undone().for_each(|key| self.cut_if(key, Gap::is_private));
+        for (name, index) in &mut self.indexes {
+            for condition in index.gaps.iter_mut().filter_map(|gap| gap.condition.as_mut()) {
+                if decisions.lists_undone(self.own[kept], without_partition(*name), condition.versions.checked) {
+                    condition.roll_back(&self.own, kept);
+                }
+            }
+        }
+        self.own = self.own[..kept].into();
     }
 
     pub fn join_undecided(&mut self) {

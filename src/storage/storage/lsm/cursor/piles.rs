@@ -8,7 +8,7 @@ use super::gaps::index_of;
 use super::index_gaps::Reader;
 use super::layers::{BYTES_MAX, KEPT_GAPS};
 use super::progress::Dead;
-use super::spilled_keys::Commits;
+use super::spilled_keys::Decisions;
 use super::undecided::{Condition, Undecided, holds, outlasts, serves};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::retention::{Resolution, Retention};
@@ -90,11 +90,11 @@ impl Piles {
     }
 
     /// Forgets the piles that a decision has ended.
-    pub fn forget_decided(&self, commits: &Commits) {
+    pub fn forget_decided(&self, decisions: &Decisions) {
         let provisional = self.retention.provisional.borrow();
-        self.known.borrow_mut().retain_mut(|Known { key, condition, .. }| match commits.has(key) {
+        self.known.borrow_mut().retain_mut(|Known { key, condition, .. }| match decisions.has_committed(key) {
             true => holds(condition, &provisional),
-            false => outlasts(condition, commits, index_of(key), &provisional),
+            false => outlasts(condition, decisions, index_of(key), &provisional),
         });
     }
 

@@ -5,7 +5,11 @@
 //! Invariant: in its range, its view has no row under another key, and sees no version of a listed key that is newer than the listed one.
 //! The reader may spill more later, so the list also tracks the rows that provisional versions put into its range.
 
-use super::{gaps::bit_of, layers::BYTES_MAX};
+use super::{
+    gaps::{bit_of, index_of},
+    layers::BYTES_MAX,
+    spilled_keys::{Decisions, kept_by_rollback},
+};
 use crate::base::{ids::StorageId, time::Timestamp};
 use crate::storage::lsm::{
     head::storage_of,
@@ -24,6 +28,8 @@ const KEPT_LISTS: usize = 4;
 const LISTS_OF_SNAPSHOT_MAX: usize = 16;
 /// The length of [`Tracked::puts`].
 const TRACKED_PUTS_MAX: usize = 64;
+/// A rollback ends a list that might then have more rows.
+const ROWS_AFTER_ROLLBACK_MAX: usize = 320;
 
 /// Keys in order, each with the time of the newest version that a view sees.
 #[derive(Clone, Default)]
@@ -109,6 +115,12 @@ pub struct RowList {
 }
 
 impl RowList {
+    /// That of a range in which a view has no row, but which may have versions that it does not see.
+    pub fn empty(view: View, range: Range<Vec<u8>>, checked: u64, provisional: &Provisional) -> RowList {
+        let (rows, tracked) = (Rows::default(), Tracked::after(provisional.newest()));
+        RowList { view, range, rows, tracked, checked: Cell::new(checked), unchanged_until: None, is_needed: true }
+    }
+
     pub fn has(&self, key: &[u8]) -> bool {
         self.range.start.as_slice() <= key && key < self.range.end.as_slice()
     }
@@ -139,6 +151,25 @@ impl RowList {
             }
         }
         list
+    }
+
+    /// The list for its transaction after a rollback to a savepoint: any key of the undone versions may have a row again.
+    fn after_rollback(&self, decisions: &Decisions, provisional: &Provisional) -> Option<RowList> {
+        let (own, index) = (&self.view.own, index_of(&self.range.start));
+        let kept = kept_by_rollback(own, provisional)?;
+        let undone = || decisions.undone().filter(|key| self.has(key));
+        let is_known =
+            decisions.lists_undone(own[kept], index, self.checked.get()) && index == index_of(&self.range.end);
+        if !is_known || self.rows.len() + undone().count() > ROWS_AFTER_ROLLBACK_MAX {
+            return None;
+        }
+        let mut list = RowList { view: View { snapshot: self.view.snapshot, own: own[..kept].into() }, ..self.clone() };
+        for key in undone() {
+            if let Err(place) = list.rows.search(key) {
+                list.rows.insert(place, key, self.view.snapshot.max(own[kept - 1]));
+            }
+        }
+        Some(list)
     }
 
     /// False once its own transaction has rolled back or ended, or another has committed into its snapshot.
@@ -235,6 +266,13 @@ impl RowLists {
         self.make_room(&mut entries);
     }
 
+    /// Adds a list in place of all that it touches and that admit its reader. Those may list rows which that reader has deleted.
+    pub fn replace(&self, list: RowList) {
+        let is_other = |old: &RowList| !old.touches(&list.range) || !old.admits(&list.view.own);
+        self.retain(|entry| entry.snapshot != list.view.snapshot || is_other(&entry.list));
+        self.add(list);
+    }
+
     fn make_room(&self, entries: &mut Vec<Entry>) {
         entries.drain(..entries.partition_point(|entry| entry.snapshot < self.retention.horizon.get()));
         let mut bytes: usize = entries.iter().map(|entry| entry.bytes).sum();
@@ -279,6 +317,17 @@ impl RowLists {
             !touches(&entry.list.range.start, &entry.list.range.end)
                 || version.is_some_and(|at| entry.note_version(at, None, true))
         });
+    }
+
+    /// Keeps the lists of a transaction that has rolled back to a savepoint.
+    pub fn note_rollback(&self, decisions: &Decisions) {
+        let (mut entries, provisional) = (self.entries.borrow_mut(), self.retention.provisional.borrow());
+        for entry in entries.iter_mut() {
+            if let Some(list) = entry.list.after_rollback(decisions, &provisional) {
+                (entry.bytes, entry.list) = (list.bytes(), Rc::new(list));
+            }
+        }
+        self.make_room(&mut entries);
     }
 
     /// Forgets the lists that a decision has ended, and those that no reader can ask for.

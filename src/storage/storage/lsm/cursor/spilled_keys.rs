@@ -1,5 +1,5 @@
-//! The keys of the provisional versions in a tree, so that their commit cuts only those keys out of the gaps, piles and empty ranges.
-//! Without them it must end every one whose condition overlaps its time, such as that of an idle transaction's many writes.
+//! The keys of the provisional versions in a tree, so that a commit or a rollback changes only those keys in the gaps and other caches of
+//! scans. Without them it must end every gap whose condition overlaps its time, such as that of an idle transaction's many writes.
 //!
 //! Invariant: each key of an open version after `floor` is listed under that version, or its index is.
 
@@ -14,7 +14,7 @@ const VERSION_BYTES_MAX: usize = 32 << 10;
 /// A larger load lists only its indexes.
 const LOADED_KEYS_MAX: usize = 512;
 
-/// What one version, or some commits, have written.
+/// What one version, or several, have written.
 #[derive(Default)]
 struct Written {
     keys: Vec<Box<[u8]>>,
@@ -49,6 +49,19 @@ impl Written {
         self.keys.shrink_to_fit();
         self.bytes += size_of_val(&indexes);
         self.indexes.push(indexes);
+    }
+
+    /// Whether it has all its keys in this index.
+    fn lists(&self, index: u64) -> bool {
+        !self.indexes.iter().any(|indexes| indexes.contains(&index))
+    }
+
+    fn sorted(mut self) -> Written {
+        self.keys.sort_unstable();
+        self.keys.dedup();
+        self.indexes.sort_unstable_by_key(|indexes| (*indexes.start(), *indexes.end()));
+        self.indexes.dedup();
+        self
     }
 }
 
@@ -123,23 +136,18 @@ impl SpilledKeys {
         }
     }
 
-    /// Removes the decided versions, and returns what the committed ones have written.
-    pub fn take_commits(&mut self, provisional: &Provisional) -> Commits {
-        let after = std::mem::replace(&mut self.taken, provisional.last_decision());
-        let mut commits = Commits { keys: Vec::new(), indexes: Vec::new(), floor: self.floor, after };
+    /// Removes the decided versions, and returns what they have written.
+    pub fn take_decided(&mut self, provisional: &Provisional) -> Decisions {
+        let (mut committed, mut undone) = (Written::default(), Written::default());
         let is_decided = |version: &Timestamp, _: &mut Written| provisional.get(*version) != Some(Resolution::Open);
         for (version, mut written) in self.versions.extract_if(.., is_decided) {
             self.bytes -= VERSION_BYTES + written.bytes;
-            if provisional.get(version) != Some(Resolution::Aborted) {
-                commits.keys.append(&mut written.keys);
-                commits.indexes.append(&mut written.indexes);
-            }
+            let all = if provisional.get(version) == Some(Resolution::Aborted) { &mut undone } else { &mut committed };
+            all.keys.append(&mut written.keys);
+            all.indexes.append(&mut written.indexes);
         }
-        commits.keys.sort_unstable();
-        commits.keys.dedup();
-        commits.indexes.sort_unstable_by_key(|indexes| (*indexes.start(), *indexes.end()));
-        commits.indexes.dedup();
-        commits
+        let after = std::mem::replace(&mut self.taken, provisional.last_decision());
+        Decisions { committed: committed.sorted(), undone: undone.sorted(), floor: self.floor, after }
     }
 
     #[cfg(test)]
@@ -148,25 +156,45 @@ impl SpilledKeys {
     }
 }
 
-/// What the commits since the last notice of decisions have written.
-pub struct Commits {
-    /// In order.
-    pub keys: Vec<Box<[u8]>>,
-    indexes: Vec<RangeInclusive<u64>>,
+/// What the versions have written that were decided since the last notice.
+pub struct Decisions {
+    committed: Written,
+    undone: Written,
     floor: Timestamp,
     after: u64,
 }
 
-impl Commits {
-    /// In this index, `keys` has those of all later versions that were committed after the decision `checked`.
-    pub fn listed_after(&self, index: u64, checked: u64) -> Timestamp {
-        let is_listed = checked >= self.after && !self.indexes.iter().any(|indexes| indexes.contains(&index));
-        if is_listed { self.floor } else { Timestamp::MAX }
+impl Decisions {
+    pub fn committed(&self) -> impl Iterator<Item = &[u8]> {
+        self.committed.keys.iter().map(|key| &key[..])
     }
 
-    pub fn has(&self, key: &[u8]) -> bool {
-        self.keys.binary_search_by(|listed| listed[..].cmp(key)).is_ok()
+    /// The keys of the versions that were rolled back.
+    pub fn undone(&self) -> impl Iterator<Item = &[u8]> {
+        self.undone.keys.iter().map(|key| &key[..])
     }
+
+    pub fn has_committed(&self, key: &[u8]) -> bool {
+        self.committed.keys.binary_search_by(|listed| listed[..].cmp(key)).is_ok()
+    }
+
+    /// In this index, [`Decisions::committed`] has the keys of all later versions that were committed after the decision `checked`.
+    pub fn listed_after(&self, index: u64, checked: u64) -> Timestamp {
+        if checked >= self.after && self.committed.lists(index) { self.floor } else { Timestamp::MAX }
+    }
+
+    /// Whether [`Decisions::undone`] has the keys in this index of all versions from `first` on that were rolled back after the
+    /// decision `checked`.
+    pub fn lists_undone(&self, first: Timestamp, index: u64, checked: u64) -> bool {
+        checked >= self.after && self.undone.lists(index) && first > self.floor
+    }
+}
+
+/// How many of a transaction's versions are still open, if it has rolled back the others and not all.
+pub fn kept_by_rollback(own: &[Timestamp], provisional: &Provisional) -> Option<usize> {
+    let is_open = |version: &Timestamp| provisional.get(*version) == Some(Resolution::Open);
+    let kept = own.iter().rposition(is_open)? + 1;
+    (kept < own.len() && own[..kept].iter().all(is_open)).then_some(kept)
 }
 
 #[cfg(test)]
@@ -180,10 +208,11 @@ mod tests {
         let (mut spilled, mut provisional, key) = (SpilledKeys::default(), Provisional::default(), row_key(1, 0));
         spilled.note_key(Timestamp(5), &key);
         provisional.set(Timestamp(5), Resolution::Committed(Timestamp(6)));
-        let [first, second] = [(); 2].map(|()| spilled.take_commits(&provisional));
-        assert!(first.has(&key) && !second.has(&key) && spilled.bytes() == 0);
+        let [first, second] = [(); 2].map(|()| spilled.take_decided(&provisional));
+        assert!(first.has_committed(&key) && !second.has_committed(&key) && spilled.bytes() == 0);
         let listed =
             [(&first, 0), (&second, 0), (&second, 1)].map(|(it, checked)| it.listed_after(index_of(&key), checked));
         assert_eq!(listed, [Timestamp::MIN, Timestamp::MAX, Timestamp::MIN]);
+        assert_eq!([0, 1].map(|checked| second.lists_undone(Timestamp(7), index_of(&key), checked)), [false, true]);
     }
 }

@@ -3,11 +3,11 @@
 //!
 //! A transaction may have a version for each of its statements, so they are kept as a range of timestamps.
 
-use super::spilled_keys::Commits;
+use super::spilled_keys::Decisions;
 use crate::base::time::Timestamp;
 use crate::storage::lsm::retention::{Decided, Provisional, Resolution};
 
-/// After a decision, a gap with more versions than these is rather found again.
+/// After a decision, a shared gap whose time begins with so many decided versions is rather found again.
 const VERSIONS_LOOKED_AT: usize = 1024;
 
 /// Provisional versions that were open when a scan passed them.
@@ -16,7 +16,7 @@ pub struct Undecided {
     oldest: Timestamp,
     pub newest: Timestamp,
     /// The number of a decision up to which none was committed.
-    checked: u64,
+    pub checked: u64,
     /// Some are deletes of the reader's own transaction, and some are not.
     pub has_seen: bool,
     pub has_unseen: bool,
@@ -95,6 +95,14 @@ impl Condition {
         Some(Condition::new(self.versions.with(Some(other.versions)), own))
     }
 
+    /// If it admits a reader with the versions `own`, it admits one with the first `kept` instead. The keys of the others must be cut out.
+    pub fn roll_back(&mut self, own: &[Timestamp], kept: usize) {
+        if self.has_own() && self.admits(own) {
+            self.own = self.versions.own(&own[..kept]);
+            self.versions.has_seen &= self.own.is_some();
+        }
+    }
+
     /// Whether a reader with these provisional versions sees the same ones.
     fn admits(&self, own: &[Timestamp]) -> bool {
         self.versions.own(own).map_or(self.is_shared(), |own| Some(own) == self.own)
@@ -125,14 +133,14 @@ pub fn holds(condition: &mut Option<Box<Condition>>, provisional: &Provisional) 
     holds_if_cut(condition, provisional, |_| Timestamp::MAX)
 }
 
-/// The same for keys of an index, none of which is among those that `commits` lists.
+/// The same for keys of an index, none of which is among those that `decisions` lists as committed.
 pub fn outlasts(
     condition: &mut Option<Box<Condition>>,
-    commits: &Commits,
+    decisions: &Decisions,
     index: u64,
     provisional: &Provisional,
 ) -> bool {
-    holds_if_cut(condition, provisional, |checked| commits.listed_after(index, checked))
+    holds_if_cut(condition, provisional, |checked| decisions.listed_after(index, checked))
 }
 
 #[inline]

@@ -1,10 +1,10 @@
 //! The tree cuts its new keys out of the empty ranges of open transactions, within bounds.
 
-use super::undecided::load;
+use super::undecided::{load, register, spill};
 use super::{open, row_key, simulated, write_rows};
 use crate::base::time::Timestamp;
-use crate::storage::lsm::{EmptyRanges, Lsm, Options, Readers, Unseen, View, WriteMark};
-use std::ops::Range;
+use crate::storage::lsm::{Direction, EmptyRanges, Lsm, Options, Readers, Resolution, Unseen, View, WriteMark};
+use std::ops::{Bound, Range};
 
 fn reader() -> Readers {
     Readers { view: View::at(Timestamp(4)), statement: 1, unseen: Unseen::default() }
@@ -41,27 +41,55 @@ fn a_write_cuts_its_key_and_a_load_ends_the_ranges_that_it_touches() {
 fn the_ranges_of_a_tree_are_bounded() {
     simulated(|env| async move {
         let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        let mut all = vec![ranges_of(&lsm, &[0..5, 6..9])];
-        for _ in 1..130 {
-            assert!(has(&all[0], 1, &lsm));
-            all.push(ranges_of(&lsm, &[0..5, 6..9]));
+        // Two transactions too many poll in turns, and find their ranges again when those were evicted.
+        let (mut all, mut misses) = (Vec::from_iter((0..130).map(|_| ranges_of(&lsm, &[0..5, 6..30_000]))), 0);
+        for place in (0..10).flat_map(|_| 0..130) {
+            if !has(&all[place], 1, &lsm) {
+                misses += 1;
+                all[place].add((row_key(1, 0)..row_key(1, 5), 2), &reader(), WriteMark::now(&lsm), &lsm);
+            }
         }
-        assert_eq!(Vec::from_iter((0..130).filter(|place| !has(&all[*place], 1, &lsm))), [1, 2]);
+        assert!((20..100).contains(&misses), "{misses} of 1,300 polls");
+        write_rows(&lsm, 1, 2..3, Some(b"job"), 5);
+        assert_eq!([1, 2].map(|row| all.iter().filter(|ranges| has(ranges, row, &lsm)).count()), [128, 0]);
 
-        // Those in use outlast any number of writes. An evicted buffer may find new ones, which the tree cuts again.
+        all = Vec::from([0..5, 0..5, 30_000..30_005].map(|first| ranges_of(&lsm, &[first, 30_010..30_015])));
         for rows in [20_000..25_000, 25_000..30_000] {
             write_rows(&lsm, 1, rows, Some(b"job"), 5);
             assert!(has(&all[0], 1, &lsm));
         }
-        all[1].add((row_key(1, 0)..row_key(1, 5), 2), &reader(), WriteMark::now(&lsm), &lsm);
-        write_rows(&lsm, 1, 2..3, Some(b"job"), 5);
-        assert_eq!(Vec::from_iter((0..130).filter(|place| has(&all[*place], 1, &lsm))), [0, 1]);
-        assert!(!has(&all[1], 2, &lsm));
+        let stay = Vec::from_iter(all.iter().map(|ranges| has(ranges, 30_010, &lsm)));
+        assert_eq!(stay, [true, false, true], "in use; idle; idle beside the writes");
 
         let ranges = ranges_of(&lsm, &[0..5, 10..10_000]);
-        (10..10_000).step_by(2).for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 5));
+        (10..10_000).step_by(2).for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 6));
         let pieces = (11..10_000).step_by(2).filter(|row| has(&ranges, *row, &lsm)).count();
         assert!((500..1000).contains(&pieces) && has(&ranges, 1, &lsm), "{pieces} pieces");
         lsm.close().await.unwrap();
     });
+}
+
+/// The other transaction had prepared before the reader's snapshot, and the tree does not know its keys.
+#[test]
+fn a_spill_hands_over_no_range_that_a_commit_has_given_a_row() {
+    for has_commits in [false, true] {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            write_rows(&lsm, 1, 0..5, Some(b"job"), 2);
+            load(&env, &lsm, 7..8, 3, true).await;
+            let (mut ranges, unseen) = (EmptyRanges::default(), Unseen { has_commits, decision: Some(0) });
+            let range = (Bound::Included(row_key(1, 0)), Bound::Excluded(row_key(1, 10)));
+            ranges.add((row_key(1, 0)..row_key(1, 10), 5), &Readers { unseen, ..reader() }, WriteMark::now(&lsm), &lsm);
+            register(&lsm, &[3], Resolution::Committed(Timestamp(4)));
+            lsm.note_decisions();
+
+            let (spilled, view) = (ranges.into_spilled(&[]), View { own: [Timestamp(10)].into(), ..reader().view });
+            spill(&lsm, 0..5, None, 10);
+            spilled.hand_over(&view.own, 5, &lsm);
+            let mut cursor = lsm.cursor_for((view, true), range, Direction::Forward);
+            assert!(cursor.next().await.unwrap() && cursor.key() == row_key(1, 7), "{has_commits}");
+            drop(cursor);
+            lsm.close().await.unwrap();
+        });
+    }
 }

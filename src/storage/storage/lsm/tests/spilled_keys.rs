@@ -1,4 +1,4 @@
-//! The commit of a transaction cuts only its own keys out of the gaps and piles of other open transactions.
+//! A commit or a rollback changes only its own keys in the gaps, piles and row lists of open transactions.
 
 use super::gaps::DIRECTIONS;
 use super::undecided::{load, register, scan_at, spill};
@@ -6,7 +6,8 @@ use super::{open, row_key, simulated, write_rows};
 use crate::base::time::Timestamp;
 use crate::env::Env;
 use crate::storage::log::LogPosition;
-use crate::storage::lsm::{Direction, Lsm, Options, Resolution};
+use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View};
+use std::ops::Bound;
 
 /// It lies among the versions of the idle transaction.
 const OTHER: u64 = 511;
@@ -127,6 +128,45 @@ fn a_commit_leaves_the_piles_on_other_rows() {
             decide(&lsm, Resolution::Committed(Timestamp(COMMIT)));
             let (rows, steps, _) = scan_at(&lsm, COMMIT, &[], direction).await;
             assert!(rows == 11 && steps <= 20, "{direction:?}: {rows} rows, {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// The reader has taken its jobs with one statement each, and undoes the last ten. Only a row list serves it beside newer commits.
+#[test]
+fn a_rollback_to_a_savepoint_brings_back_only_its_own_rows() {
+    let ways = ["listed", "large", "forgotten"].into_iter().flat_map(|way| [(way, false), (way, true)]);
+    for ((way, repeats), direction) in ways.flat_map(|case| DIRECTIONS.map(|it| (case, it))) {
+        simulated(|env| async move {
+            let (lsm, own) = beside_idle(&env, true).await;
+            let scan = async |own: &[u64]| {
+                let view = View { snapshot: Timestamp(4), own: own.iter().copied().map(Timestamp).collect() };
+                let range = (Bound::Included(row_key(1, 0)), Bound::Excluded(row_key(1, 2000)));
+                let (before, mut rows) = (lsm.statistics().skipped_entries, 0);
+                let mut cursor = lsm.cursor_for((view, repeats), range, direction);
+                while cursor.next().await.unwrap() {
+                    assert_eq!(cursor.value() == b"updated", cursor.key() == row_key(1, 1998));
+                    rows += 1;
+                }
+                drop(cursor);
+                (rows, lsm.statistics().skipped_entries - before)
+            };
+            if repeats {
+                (1..2000).step_by(4).for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 5));
+            }
+            // The row of the last job is then one that the reader has written itself.
+            write_rows(&lsm, 1, 1998..1999, Some(b"updated"), own[989]);
+            if way == "large" {
+                write_rows(&lsm, 1, 5000..7000, None, own[999]);
+            } else if way == "forgotten" {
+                (10_000..15_000).for_each(|version| spill(&lsm, version..version + 1, None, version));
+            }
+            assert!(scan(&own).await.1 >= 1000, "the control");
+            register(&lsm, &own[990..], Resolution::Aborted);
+            lsm.note_decisions();
+            let (rows, steps) = scan(&own[..990]).await;
+            assert_eq!((rows, steps <= 30), (10, way == "listed"), "{way}, {repeats}, {direction:?}: {steps} steps");
             lsm.close().await.unwrap();
         });
     }
