@@ -258,7 +258,7 @@ impl Gaps {
                     index.cut(at, key);
                 }
                 Some(version) => {
-                    has_split = index.note_undecided(at, key, *version, may_split);
+                    has_split = index.note_undecided((at, key), *version, &layer.own, may_split);
                     has_condition |= has_split;
                 }
             }

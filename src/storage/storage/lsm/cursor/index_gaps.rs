@@ -183,20 +183,31 @@ impl IndexGaps {
     }
 
     /// An open transaction has written a key of this gap. If it `may_split`, the key gets a gap of its own, so that the rest still
-    /// serves that transaction. Tells whether it has.
-    pub fn note_undecided(&mut self, at: usize, key: &[u8], version: Undecided, may_split: bool) -> bool {
+    /// serves that transaction. Tells whether it has. `own` are the versions of the layer's transaction.
+    pub fn note_undecided(
+        &mut self,
+        (at, key): (usize, &[u8]),
+        version: Undecided,
+        own: &[Timestamp],
+        may_split: bool,
+    ) -> bool {
         let gap = &mut self.gaps[at];
-        if gap.is_private() {
+        let known = gap.condition.as_deref();
+        let condition = match known.filter(|known| !known.is_shared()) {
+            Some(private) => private.with_unseen(version, own).filter(|_| may_split),
+            None if !may_split || known.is_some_and(|known| known.versions.covers(&version)) => {
+                gap.add_undecided(version);
+                return false;
+            }
+            None => Some(Condition::new(version.with(known.map(|known| known.versions)), &[])),
+        };
+        if condition.is_none() {
             self.cut(at, key);
             return false;
-        } else if !may_split || gap.condition.as_ref().is_some_and(|condition| condition.versions.covers(&version)) {
-            gap.add_undecided(version);
-            return false;
         }
-        let mut own = gap.part(key, &successor(key), 1);
-        own.add_undecided(version);
+        let part = Gap { condition, ..Gap::new(key, &successor(key), gap.since, 1) };
         self.take_out(at, key, true);
-        self.gaps.insert(self.gaps.partition_point(|gap| gap.start < own.start), own);
+        self.gaps.insert(self.gaps.partition_point(|gap| gap.start < part.start), part);
         true
     }
 

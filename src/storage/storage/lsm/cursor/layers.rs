@@ -27,7 +27,7 @@ pub struct Layer {
     /// At least their memory: it is only counted exactly when it passes the bound.
     pub bytes: usize,
     /// The provisional versions of its transaction, when that last added a gap. The shared layer has none.
-    own: Rc<[Timestamp]>,
+    pub own: Rc<[Timestamp]>,
 }
 
 impl Layer {

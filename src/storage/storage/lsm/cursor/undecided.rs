@@ -95,6 +95,11 @@ impl Condition {
         Some(Condition::new(self.versions.with(Some(other.versions)), own))
     }
 
+    /// One for the reader with the versions `own`, if this admits it, and the key has gained a version that is not among those.
+    pub fn with_unseen(&self, version: Undecided, own: &[Timestamp]) -> Option<Box<Condition>> {
+        (self.admits(own) && version.own(own).is_none()).then(|| Condition::new(version.with(Some(self.versions)), own))
+    }
+
     /// If it admits a reader with the versions `own`, it admits one with the first `kept` instead. The keys of the others must be cut out.
     pub fn roll_back(&mut self, own: &[Timestamp], kept: usize) {
         if self.has_own() && self.admits(own) {

@@ -171,3 +171,20 @@ fn a_rollback_to_a_savepoint_brings_back_only_its_own_rows() {
         });
     }
 }
+
+#[test]
+fn a_transaction_seeks_past_what_another_spills_among_its_deletes() {
+    // It may also write the rows itself: in a new version, or in a further part of its last one.
+    for (version, is_own) in [(3000, false), (3000, true), (2008, true)] {
+        simulated(|env| async move {
+            let (lsm, mut own) = beside_idle(&env, true).await;
+            assert!(scan_at(&lsm, 4, &own, Direction::Forward).await.1 >= 1000, "the control");
+            spill(&lsm, (1..2000).step_by(10), Some(b"job"), version);
+            own.extend((is_own && !own.contains(&version)).then_some(version));
+            let (rows, steps, has_passed_newer) = scan_at(&lsm, 4, &own, Direction::Forward).await;
+            assert_eq!((rows, has_passed_newer), if is_own { (200, false) } else { (0, true) });
+            assert!(is_own || steps <= 2, "{steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
