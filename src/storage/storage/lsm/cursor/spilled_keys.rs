@@ -102,7 +102,7 @@ impl SpilledKeys {
 
     fn forget_oldest(&mut self) {
         if let Some((version, written)) = self.versions.pop_first() {
-            (self.floor, self.bytes) = (version, self.bytes - VERSION_BYTES - written.bytes);
+            (self.floor, self.bytes) = (self.floor.max(version), self.bytes - VERSION_BYTES - written.bytes);
         }
     }
 
@@ -142,7 +142,15 @@ impl SpilledKeys {
         let is_decided = |version: &Timestamp, _: &mut Written| provisional.get(*version) != Some(Resolution::Open);
         for (version, mut written) in self.versions.extract_if(.., is_decided) {
             self.bytes -= VERSION_BYTES + written.bytes;
-            let all = if provisional.get(version) == Some(Resolution::Aborted) { &mut undone } else { &mut committed };
+            let all = match provisional.get(version) {
+                Some(Resolution::Committed(_)) => &mut committed,
+                Some(Resolution::Aborted) => &mut undone,
+                // It was decided without notice, as on a follower, and its outcome is forgotten.
+                Some(Resolution::Open) | None => {
+                    self.floor = self.floor.max(version);
+                    continue;
+                }
+            };
             all.keys.append(&mut written.keys);
             all.indexes.append(&mut written.indexes);
         }

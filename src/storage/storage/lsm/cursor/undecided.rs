@@ -182,12 +182,14 @@ mod tests {
 
     /// An earlier statement of the transaction does not see its deletes either.
     #[test]
-    fn a_joined_condition_serves_only_the_readers_of_both() {
+    fn a_joined_or_extended_condition_gains_no_reader() {
         let (provisional, own) = (Provisional::default(), [Timestamp(5), Timestamp(20)]);
         let shared = Condition::new(Undecided::of(Timestamp(10), false, &provisional), &own);
         let private = Condition::new(Undecided::of(Timestamp(20), true, &provisional), &own);
         for joined in [shared.joined(&private, &own), private.joined(&shared, &own)] {
             assert_eq!([2, 1, 0].map(|seen| joined.as_ref().unwrap().admits(&own[..seen])), [true, false, false]);
         }
+        let other = Undecided::of(Timestamp(30), false, &provisional);
+        assert_eq!([2, 1].map(|seen| private.with_unseen(other, &own[..seen]).is_some()), [true, false]);
     }
 }

@@ -185,6 +185,14 @@ impl Model {
         }
     }
 
+    /// As a tablet does, it then forgets the outcome of the versions that the tree no longer has.
+    async fn flush(&self) {
+        self.lsm.flush().await.unwrap();
+        let (held, mut provisional) = (self.lsm.provisionals(), self.lsm.retention().provisional.borrow_mut());
+        let gone = provisional.iter().filter(|(at, state)| *state != Resolution::Open && !held.contains(at));
+        Vec::from_iter(gone).into_iter().for_each(|(at, _)| provisional.remove(at));
+    }
+
     fn delete_range(&mut self) {
         let (at, rows) = (self.tick(), self.rows(30));
         let range = DeletedRange { start: self.key(rows.start).into(), end: self.key(rows.end).into(), at };
@@ -242,7 +250,7 @@ impl Model {
 
     async fn step(&mut self, env: &Env) -> bool {
         match self.random.below(100) {
-            0 => self.lsm.flush().await.unwrap(),
+            0 => self.flush().await,
             1 if self.locked(None).next().is_none() => self.delete_range(),
             // Lookaheads start, and the next steps may meet one while it waits for a block.
             40..44 if !self.keeps_gaps => env.sleep(Duration::from_micros(self.random.below(300))).await,

@@ -136,7 +136,8 @@ fn a_commit_leaves_the_piles_on_other_rows() {
 /// The reader has taken its jobs with one statement each, and undoes the last ten. Only a row list serves it beside newer commits.
 #[test]
 fn a_rollback_to_a_savepoint_brings_back_only_its_own_rows() {
-    let ways = ["listed", "large", "forgotten"].into_iter().flat_map(|way| [(way, false), (way, true)]);
+    let ways =
+        ["listed", "large", "forgotten", "large and no notice"].into_iter().flat_map(|way| [(way, false), (way, true)]);
     for ((way, repeats), direction) in ways.flat_map(|case| DIRECTIONS.map(|it| (case, it))) {
         simulated(|env| async move {
             let (lsm, own) = beside_idle(&env, true).await;
@@ -157,13 +158,18 @@ fn a_rollback_to_a_savepoint_brings_back_only_its_own_rows() {
             }
             // The row of the last job is then one that the reader has written itself.
             write_rows(&lsm, 1, 1998..1999, Some(b"updated"), own[989]);
-            if way == "large" {
+            if way.starts_with("large") {
                 write_rows(&lsm, 1, 5000..7000, None, own[999]);
             } else if way == "forgotten" {
                 (10_000..15_000).for_each(|version| spill(&lsm, version..version + 1, None, version));
             }
             assert!(scan(&own).await.1 >= 1000, "the control");
             register(&lsm, &own[990..], Resolution::Aborted);
+            if way.ends_with("no notice") {
+                // The leader has changed and returned, and a compaction has dropped the versions meanwhile.
+                lsm.vacuum(None).await.unwrap();
+                own[990..].iter().for_each(|at| lsm.retention().provisional.borrow_mut().remove(Timestamp(*at)));
+            }
             lsm.note_decisions();
             let (rows, steps) = scan(&own[..990]).await;
             assert_eq!((rows, steps <= 30), (10, way == "listed"), "{way}, {repeats}, {direction:?}: {steps} steps");
