@@ -374,3 +374,22 @@ fn a_scan_keeps_the_rows_that_a_compaction_removes_while_it_is_open() {
         assert!(model.read(0, ROWS).await);
     });
 }
+
+/// So many new rows make the tree join the gaps around them.
+#[test]
+fn a_transaction_keeps_its_gaps_when_it_spills_rows_among_its_deletes() {
+    simulate(|env| async move {
+        let mut model = Model::new(&env, 1, 4000).await;
+        for row in (0..4000).step_by(2) {
+            model.write_own(row, None).await;
+        }
+        model.write_own(5000, Some(BUFFER_BYTES)).await;
+        assert!(model.steps(Direction::Forward).await >= 4000, "the control");
+        for row in (1..4000).step_by(12) {
+            model.write_own(row, Some(1)).await;
+        }
+        model.write_own(5000, Some(BUFFER_BYTES)).await;
+        let steps = model.steps(Direction::Forward).await;
+        assert!(steps < 2000, "{steps} steps");
+    });
+}

@@ -80,7 +80,7 @@ impl Transactions {
         if self.is_paused() {
             return Ok(Tried::Done(()));
         }
-        let (groups, base, empty_ranges, writes) = {
+        let (groups, times, empty_ranges, writes) = {
             let mut state = self.0.state.borrow_mut();
             let state = &mut *state;
             let open = state.open.get_mut(&transaction).ok_or_else(gone)?;
@@ -96,9 +96,8 @@ impl Transactions {
             if let Some(pending) = busy {
                 return Ok(Tried::Wait(Obstacle::Commit(pending.gate())));
             }
-            let mut buffer = std::mem::take(&mut open.buffer);
-            let (empty_ranges, writes) =
-                (std::mem::take(&mut buffer.empty_ranges).into_spilled(&open.own), buffer.len());
+            let (mut buffer, own) = (std::mem::take(&mut open.buffer), open.own.clone());
+            let (empty_ranges, writes) = (std::mem::take(&mut buffer.empty_ranges).into_spilled(&own), buffer.len());
             state.buffered_bytes -= buffer.bytes();
             open.spilled_storages = storages_of(buffer.keys(), &open.spilled_storages);
             let groups = group_writes(buffer, &state.locks, transaction);
@@ -107,12 +106,13 @@ impl Transactions {
             let claims = open.claims.extract_if(.., |claim| !locked.contains(claim)).collect();
             state.release(claims, transaction);
             let base = self.0.sequencer.draw_many(groups.len() as u64, self.0.env.wall_micros());
-            (groups, base, empty_ranges, writes)
+            let times = Vec::from_iter((0..groups.len() as u64).map(|it| Timestamp(base.0 + it * Timestamp::STEP)));
+            self.0.lsm.note_spill(&own, &times);
+            (groups, times, empty_ranges, writes)
         };
         Counters::count(&self.0.statistics.spills);
         let (mut versions, mut key_preserving) = (Vec::with_capacity(groups.len()), Vec::new());
-        for (number, SpilledWrites { statement, mut changes, preserves_keys }) in groups.into_iter().enumerate() {
-            let at = Timestamp(base.0 + number as u64 * Timestamp::STEP);
+        for (at, SpilledWrites { statement, mut changes, preserves_keys }) in times.into_iter().zip(groups) {
             versions.push((statement, at));
             key_preserving.extend(preserves_keys.then_some(at));
             Splitter(self).split(&mut changes, &self.0.state.borrow(), Some(transaction));

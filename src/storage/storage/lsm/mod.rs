@@ -389,6 +389,11 @@ impl Lsm {
         found
     }
 
+    /// A transaction with the versions `own` is about to spill `new` ones. Its gaps would stop serving it if they took those for another's.
+    pub fn note_spill(&self, own: &[Timestamp], new: &[Timestamp]) {
+        self.engine().cleanup.gaps.note_spill(own, new);
+    }
+
     /// Tells that provisional versions were decided: what they are in can be settled, and gaps lose their keys or end.
     pub fn note_decisions(&self) {
         self.engine().compaction_wanted.set();

@@ -212,6 +212,11 @@ impl Gaps {
         });
     }
 
+    /// See `Lsm::note_spill`.
+    pub fn note_spill(&self, own: &[Timestamp], new: &[Timestamp]) {
+        self.layers.borrow_mut().note_spill(own, new);
+    }
+
     /// A batch with this timestamp is written. Returns what [`Gaps::note_write`] needs to know of it.
     #[inline]
     pub fn note_batch(&self, version: Timestamp) -> Option<Undecided> {

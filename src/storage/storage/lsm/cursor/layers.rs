@@ -26,7 +26,7 @@ pub struct Layer {
     pub indexes: HashMap<u64, IndexGaps>,
     /// At least their memory: it is only counted exactly when it passes the bound.
     pub bytes: usize,
-    /// The provisional versions of its transaction, when that last added a gap. The shared layer has none.
+    /// The provisional versions of its transaction, when that last added a gap or spilled. The shared layer has none.
     pub own: Rc<[Timestamp]>,
 }
 
@@ -158,6 +158,13 @@ impl Layers {
         }
         if !is_kept || !gap.is_private() {
             self.shared.add(name, gap);
+        }
+    }
+
+    /// See `Lsm::note_spill`.
+    pub fn note_spill(&mut self, own: &[Timestamp], new: &[Timestamp]) {
+        if let Some((_, layer)) = self.own.iter_mut().find(|(owner, _)| Some(owner) == own.first()) {
+            layer.own = [own, new].concat().into();
         }
     }
 
