@@ -183,7 +183,8 @@ impl IndexGaps {
     }
 
     /// An open transaction has written a key of this gap. If it `may_split`, the key gets a gap of its own, so that the rest still
-    /// serves that transaction. Tells whether it has. `own` are the versions of the layer's transaction.
+    /// serves that transaction. Tells whether it has. A private gap loses the key, unless it serves the layer's transaction, which has
+    /// the versions `own`, and another has written it.
     pub fn note_undecided(
         &mut self,
         (at, key): (usize, &[u8]),

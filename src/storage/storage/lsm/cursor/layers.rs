@@ -26,7 +26,7 @@ pub struct Layer {
     pub indexes: HashMap<u64, IndexGaps>,
     /// At least their memory: it is only counted exactly when it passes the bound.
     pub bytes: usize,
-    /// The provisional versions of its transaction, when that last added a gap or spilled. The shared layer has none.
+    /// The provisional versions of its transaction, when that last added a gap, spilled or rolled back. The shared layer has none.
     pub own: Rc<[Timestamp]>,
 }
 
