@@ -13,7 +13,7 @@ const RUN_STEPS_MIN: usize = 2;
 /// A scan that has found more rows is no poll. Each new cursor would cost it about eight steps and its read-ahead.
 const ROWS_MAX: u64 = 128;
 
-/// See the module.
+/// The runs of buffered deletes that one scan passes.
 pub struct DeleteRuns {
     /// The scan's own terms, with the unseen versions that it has passed.
     reader: Readers,

@@ -65,7 +65,7 @@ impl Written {
     }
 }
 
-/// See the module.
+/// The keys of one tree's provisional versions, by timestamp.
 #[derive(Default)]
 pub struct SpilledKeys {
     versions: BTreeMap<Timestamp, Written>,
