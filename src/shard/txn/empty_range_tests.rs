@@ -262,6 +262,23 @@ fn a_later_scan_takes_one_step_for_each_run_of_deletes() {
 }
 
 #[test]
+fn the_rows_that_another_transaction_spills_among_the_deletes_cost_no_step() {
+    simulate(|env| async move {
+        let mut model = Model::new(&env, 1, 200).await;
+        for row in (0..200).step_by(2) {
+            model.write_own(row, None).await;
+        }
+        assert!(model.steps(Direction::Forward).await >= 100, "the control");
+        for row in (1..198).step_by(2) {
+            model.spill_other(row).await;
+        }
+        assert_eq!(model.steps(Direction::Forward).await, 1);
+        model.end_other(true).await;
+        assert!(model.steps(Direction::Forward).await >= 99, "the commit cuts the range at each new row");
+    });
+}
+
+#[test]
 fn ranges_outlast_a_rollback_and_a_spill() {
     for (direction, has_unseen) in
         [Direction::Forward, Direction::Backward].into_iter().flat_map(|it| [(it, false), (it, true)])

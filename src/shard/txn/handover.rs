@@ -195,6 +195,7 @@ impl Transactions {
         for exported in inherited.open {
             let transaction = TransactionId(exported.id);
             let mut open = import(exported, Open::new(Timestamp::MIN, &self.0.no_versions, now));
+            open.update_own(&self.0.lsm);
             // The other claims were kept for a statement that runs again. They only spare conflicts.
             let needed = open.needed_locks();
             for (key, modes) in &needed {
@@ -277,7 +278,6 @@ fn import(exported: OpenTransaction, mut open: Open) -> Open {
     open.written.deleted = super::deletions::Deleted::UNKNOWN;
     open.locked.are_wanted = exported.wants_locks;
     open.spilled = exported.spilled.iter().map(|spilled| (spilled.statement, Timestamp(spilled.version))).collect();
-    open.own = open.spilled.iter().map(|(_, version)| *version).collect();
     let key_preserving = exported.spilled.iter().filter(|spilled| spilled.preserves_keys);
     open.key_preserving = key_preserving.map(|spilled| Timestamp(spilled.version)).collect();
     open.spilled_storages = exported.spilled_storages.into_iter().map(StorageId).collect();

@@ -535,7 +535,7 @@ impl Transactions {
         open.spilled.push((statement, at));
         // When the feature for SSTables is enabled during a load, earlier packs may have been spilled after the version was drawn.
         open.spilled.sort_unstable();
-        open.own = open.spilled.iter().map(|(_, version)| *version).collect();
+        open.update_own(&self.0.lsm);
         open.spills += 1;
         self.0.retained.retention.provisional.borrow_mut().set(at, Resolution::Open);
         if self.0.journal.is_replicated() {

@@ -107,7 +107,7 @@ impl Transactions {
             state.release(claims, transaction);
             let base = self.0.sequencer.draw_many(groups.len() as u64, self.0.env.wall_micros());
             let times = Vec::from_iter((0..groups.len() as u64).map(|it| Timestamp(base.0 + it * Timestamp::STEP)));
-            self.0.lsm.note_spill(&own, &times);
+            self.0.lsm.note_own_versions(&[&own[..], &times].concat().into());
             (groups, times, empty_ranges, writes)
         };
         Counters::count(&self.0.statistics.spills);
@@ -125,7 +125,7 @@ impl Transactions {
         }
         if let Some(open) = self.0.state.borrow_mut().open.get_mut(&transaction) {
             open.spilled.extend_from_slice(&versions);
-            open.own = open.spilled.iter().map(|(_, version)| *version).collect();
+            open.update_own(&self.0.lsm);
             open.key_preserving.extend(key_preserving);
             open.spills += 1;
             empty_ranges.hand_over(&open.own, writes, &self.0.lsm);

@@ -25,7 +25,7 @@ use crate::{
     },
     storage::{
         log::LogPosition,
-        lsm::{DeletedRange, Installed},
+        lsm::{DeletedRange, Installed, Lsm},
     },
 };
 use std::{
@@ -306,6 +306,12 @@ impl Open {
             *modes = modes.with(mode);
         }
         needed
+    }
+
+    /// Must follow each change of `spilled`. After a rollback the tree must know of the decision first.
+    pub fn update_own(&mut self, lsm: &Lsm) {
+        self.own = self.spilled.iter().map(|(_, version)| *version).collect();
+        lsm.note_own_versions(&self.own);
     }
 
     /// The spilled versions that statement `statement` sees.

@@ -11,6 +11,7 @@
 
 mod backward;
 mod empty_ranges;
+mod eviction;
 mod forward;
 mod gaps;
 mod index_gaps;
@@ -27,6 +28,7 @@ mod sources;
 mod spilled_keys;
 mod survey;
 mod trace;
+mod tracked_ranges;
 mod undecided;
 mod watches;
 

@@ -389,9 +389,9 @@ impl Lsm {
         found
     }
 
-    /// A transaction with the versions `own` is about to spill `new` ones. Its gaps would stop serving it if they took those for another's.
-    pub fn note_spill(&self, own: &[Timestamp], new: &[Timestamp]) {
-        self.engine().cleanup.gaps.note_spill(own, new);
+    /// Tells all provisional versions of a transaction, before a new one is written and after a rollback. Without them it loses its gaps.
+    pub fn note_own_versions(&self, own: &Rc<[Timestamp]>) {
+        self.engine().cleanup.gaps.note_own_versions(own);
     }
 
     /// Tells that provisional versions were decided: what they are in can be settled, and gaps lose their keys or end.

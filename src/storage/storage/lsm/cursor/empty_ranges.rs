@@ -2,9 +2,10 @@
 //!
 //! They are no gaps, because the rows are live in the tree. They belong to the buffer, and become gaps or row lists when that is spilled.
 //!
-//! Invariant: the tree cuts each key out that gains a version, and the buffer each key that gets a value or is rolled back.
+//! Invariant: the tree cuts each key out that gains a version, or counts the version as unseen while it is open. The buffer cuts each key
+//! out that gets a value or is rolled back.
 
-use super::gaps::{bit_of, index_of};
+use super::gaps::index_of;
 use super::index_gaps::{Gap, Moment, Reader};
 use super::row_lists::RowList;
 use super::undecided::{Condition, Undecided};
@@ -12,17 +13,15 @@ use super::{layers::KEPT_GAPS, spilled_keys::Decisions, trace::WriteMark};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::head::{head_of, long_head_of, storage_of};
 use crate::storage::lsm::{Lsm, Provisional, View};
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::{Range, RangeInclusive};
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 
 /// Each write of a value searches the indexes of its buffer.
 const INDEXES_MAX: usize = 16;
-/// Each write to the tree searches those of all buffers, if its index is among them.
-const TRACKED_MAX: usize = 128;
-/// After so many writes among them without a scan, ranges cost the writers more than they would save a poll.
+/// After so many committed writes among them without a scan, ranges cost the writers more than they would save a poll.
 const IDLE_WRITES_MAX: u32 = 8192;
 /// The memory of one index, beyond which a cut ends its range.
 const BYTES_MAX: usize = 64 << 10;
@@ -68,18 +67,18 @@ impl Readers {
 
 /// The empty ranges of one buffer in one index.
 #[derive(Debug)]
-struct Ranges {
-    index: u64,
+pub struct Ranges {
+    pub index: u64,
     readers: Readers,
     /// The end of each range by its start. No two overlap.
     ends: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Has the first 16 bytes of all their keys, which spares most writes the search.
     heads: RangeInclusive<u128>,
     bytes: usize,
-    /// The writes within `heads` since a scan last looked them up.
+    /// The committed writes within `heads` since a scan last looked them up.
     idle_writes: u32,
     /// Once the tree has dropped them, they stay empty.
-    is_dropped: bool,
+    pub is_dropped: bool,
 }
 
 fn range_bytes(start: &[u8], end: &[u8]) -> usize {
@@ -100,7 +99,7 @@ impl Ranges {
         }
     }
 
-    fn drop_all(&mut self) {
+    pub fn drop_all(&mut self) {
         (self.ends, self.bytes, self.is_dropped) = (BTreeMap::new(), 0, true);
     }
 
@@ -127,6 +126,51 @@ impl Ranges {
         {
             self.insert(start, key.to_vec());
             self.insert(successor(key), end);
+        }
+    }
+
+    /// The tree gains a version of this key. A cut for an open one would cost the next poll a step for each row of an idle transaction.
+    pub fn note_write(&mut self, key: &[u8], undecided: &Option<Undecided>) {
+        if !self.heads.contains(&long_head_of(key, 0)) {
+            return;
+        }
+        match self.unseen(*undecided) {
+            Some(version) => self.note_unseen(version, |ranges| ranges.around(key).is_some()),
+            None if self.idle_writes >= IDLE_WRITES_MAX => self.drop_all(),
+            None => {
+                self.idle_writes += 1;
+                self.cut(key);
+            }
+        }
+    }
+
+    /// The tree gains versions in bulk, between any two keys that they `touch`. Only an open `version` leaves those ranges.
+    pub fn note_load(&mut self, version: Option<Undecided>, touches: impl Fn(&[u8], &[u8]) -> bool) {
+        if let Some(version) = self.unseen(version) {
+            return self.note_unseen(version, |ranges| ranges.ends.iter().any(|(start, end)| touches(start, end)));
+        }
+        let touched = self.ends.extract_if(.., |start, end| touches(start, end));
+        self.bytes -= touched.map(|(start, end)| range_bytes(&start, &end)).sum::<usize>();
+    }
+
+    /// The open version, unless their readers see it.
+    fn unseen(&self, version: Option<Undecided>) -> Option<Undecided> {
+        version.filter(|version| self.readers.view.own.binary_search(&version.newest).is_err())
+    }
+
+    fn note_unseen(&mut self, version: Undecided, lies_within: impl FnOnce(&Ranges) -> bool) {
+        if self.readers.unseen.decision.is_none() && lies_within(self) {
+            self.readers.unseen.decision = Some(version.checked);
+        }
+    }
+
+    /// Cuts the committed keys out if they had unseen versions, so that they serve later snapshots too.
+    pub fn note_decisions(&mut self, decisions: &Decisions, provisional: &Provisional) {
+        let Some(checked) = self.readers.unseen.decision else { return };
+        let listed_after = decisions.listed_after(self.index, checked);
+        if !Undecided::any(checked, provisional).may_have_commit_up_to(listed_after, provisional) {
+            decisions.committed().for_each(|key| self.cut(key));
+            self.readers.unseen.decision = Some(provisional.last_decision());
         }
     }
 
@@ -250,90 +294,5 @@ impl SpilledRanges {
                 gaps.add_found(ranges.gaps(&reader, writes, &provisional), std::iter::empty(), &reader);
             }
         }
-    }
-}
-
-/// The empty ranges of all buffers of one tree.
-#[derive(Default)]
-pub struct TrackedRanges {
-    /// Each with its index.
-    all: RefCell<Vec<(u64, Weak<RefCell<Ranges>>)>>,
-    /// Has the bit of each of those indexes.
-    filter: Cell<u64>,
-    evictions: Cell<u64>,
-}
-
-impl TrackedRanges {
-    fn track(&self, ranges: Ranges) -> Rc<RefCell<Ranges>> {
-        self.visit(|_| false, |_| ());
-        if self.all.borrow().len() >= TRACKED_MAX {
-            // Transactions poll in turns, so the least recently used ranges would be those that are needed next.
-            self.evictions.update(|count| count.wrapping_add(0x9e37_79b9_7f4a_7c15));
-            let (_, evicted) = self.all.borrow_mut().remove((self.evictions.get() >> u32::BITS) as usize % TRACKED_MAX);
-            evicted.upgrade().inspect(|evicted| evicted.borrow_mut().drop_all());
-        }
-        let (index, ranges) = (ranges.index, Rc::new(RefCell::new(ranges)));
-        self.all.borrow_mut().push((index, Rc::downgrade(&ranges)));
-        self.filter.update(|filter| filter | bit_of(index));
-        ranges
-    }
-
-    /// Shows `each` the ranges of some indexes, and forgets those that it or their buffer has dropped.
-    fn visit(&self, wants: impl Fn(u64) -> bool, mut each: impl FnMut(&mut Ranges)) {
-        let mut filter = 0;
-        self.all.borrow_mut().retain(|(index, ranges)| {
-            let Some(ranges) = ranges.upgrade() else { return false };
-            if wants(*index) {
-                let mut ranges = ranges.borrow_mut();
-                each(&mut ranges);
-                if ranges.is_dropped {
-                    return false;
-                }
-            }
-            filter |= bit_of(*index);
-            true
-        });
-        self.filter.set(filter);
-    }
-
-    #[inline]
-    pub fn note_write(&self, key: &[u8]) {
-        if self.filter.get() != 0 {
-            self.cut(key);
-        }
-    }
-
-    #[inline(never)]
-    fn cut(&self, key: &[u8]) {
-        let written = index_of(key);
-        if self.filter.get() & bit_of(written) != 0 {
-            let cut = |ranges: &mut Ranges| {
-                ranges.idle_writes += u32::from(ranges.heads.contains(&long_head_of(key, 0)));
-                if ranges.idle_writes > IDLE_WRITES_MAX { ranges.drop_all() } else { ranges.cut(key) }
-            };
-            self.visit(|index| index == written, cut);
-        }
-    }
-
-    /// The tree gains versions in bulk. `touches` tells whether any may lie between two keys.
-    pub fn note_load(&self, touches: impl Fn(&[u8], &[u8]) -> bool) {
-        let end_touched = |ranges: &mut Ranges| {
-            let touched = ranges.ends.extract_if(.., |start, end| touches(start, end));
-            ranges.bytes -= touched.map(|(start, end)| range_bytes(&start, &end)).sum::<usize>();
-        };
-        self.visit(|_| true, end_touched);
-    }
-
-    /// Cuts the committed keys out of the ranges that had unseen versions, so that those serve later snapshots too.
-    pub fn note_decisions(&self, decisions: &Decisions, provisional: &Provisional) {
-        let cut_committed = |ranges: &mut Ranges| {
-            let Some(checked) = ranges.readers.unseen.decision else { return };
-            let listed_after = decisions.listed_after(ranges.index, checked);
-            if !Undecided::any(checked, provisional).may_have_commit_up_to(listed_after, provisional) {
-                decisions.committed().for_each(|key| ranges.cut(key));
-                ranges.readers.unseen.decision = Some(provisional.last_decision());
-            }
-        };
-        self.visit(|_| true, cut_committed);
     }
 }

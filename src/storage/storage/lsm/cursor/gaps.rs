@@ -7,7 +7,9 @@
 use super::index_gaps::{Chain, Gap, IndexGaps, Reader};
 use super::layers::{BYTES_MAX, Layer, Layers};
 use super::undecided::{Undecided, holds, outlasts};
-use super::{empty_ranges::TrackedRanges, piles::Piles, row_lists::RowLists, spilled_keys::SpilledKeys, trace::Trace};
+use super::{
+    piles::Piles, row_lists::RowLists, spilled_keys::SpilledKeys, trace::Trace, tracked_ranges::TrackedRanges,
+};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::manifest::edit::TableMeta;
@@ -128,16 +130,10 @@ impl Gaps {
     ) {
         self.trace.note_load(span);
         let undecided = version.and_then(|version| self.undecided(version));
-        self.retain(|gap| {
-            match undecided {
-                _ if !touches(&gap.start, &gap.end) => {}
-                Some(versions) if !gap.is_private() => gap.add_undecided(versions),
-                Some(_) | None => return false,
-            }
-            true
-        });
+        self.layers.borrow_mut().all().for_each(|layer| layer.note_load(undecided, &touches));
+        self.retain(|_| true);
         self.piles.note_versions(version.unwrap_or(Timestamp::MIN));
-        self.empty_ranges.note_load(&touches);
+        self.empty_ranges.visit_all(|ranges| ranges.note_load(undecided, &touches));
         self.row_lists.note_load(version, touches);
     }
 
@@ -153,7 +149,7 @@ impl Gaps {
         let provisional = self.retention.provisional.borrow();
         let decisions = self.spilled_keys.borrow_mut().take_decided(&provisional);
         self.piles.forget_decided(&decisions);
-        self.empty_ranges.note_decisions(&decisions, &provisional);
+        self.empty_ranges.visit_all(|ranges| ranges.note_decisions(&decisions, &provisional));
         self.row_lists.note_rollback(&decisions);
         self.row_lists.forget_ended();
         self.layers.borrow_mut().forget_decided(&provisional);
@@ -212,9 +208,9 @@ impl Gaps {
         });
     }
 
-    /// See `Lsm::note_spill`.
-    pub fn note_spill(&self, own: &[Timestamp], new: &[Timestamp]) {
-        self.layers.borrow_mut().note_spill(own, new);
+    /// These are all provisional versions of one transaction now.
+    pub fn note_own_versions(&self, own: &Rc<[Timestamp]>) {
+        self.layers.borrow_mut().note_own_versions(own);
     }
 
     /// A batch with this timestamp is written. Returns what [`Gaps::note_write`] needs to know of it.
@@ -228,7 +224,7 @@ impl Gaps {
     #[inline]
     pub fn note_write(&self, key: &[u8], undecided: &Option<Undecided>) {
         self.trace.note_write(key);
-        self.empty_ranges.note_write(key);
+        self.empty_ranges.note_write(key, undecided);
         if let Some(version) = undecided {
             self.spilled_keys.borrow_mut().note_key(version.newest, key);
         }

@@ -97,10 +97,12 @@ impl Gap {
         self.condition.as_ref().is_some_and(|condition| !condition.is_shared())
     }
 
-    /// It gains versions of an open transaction, and no longer serves that one. It must not be private.
-    pub fn add_undecided(&mut self, versions: Undecided) {
-        let known = self.condition.as_ref().map(|condition| condition.versions);
-        self.condition = Some(Condition::new(versions.with(known), &[]));
+    /// Its condition once it has this version too, if it then serves any reader. If it serves the layer's transaction, which has the
+    /// versions `own`, it goes on to, unless the version is among those.
+    pub fn condition_with(&self, version: Undecided, own: &[Timestamp]) -> Option<Box<Condition>> {
+        let known = self.condition.as_deref();
+        let shared = || Condition::new(version.with(known.map(|known| known.versions)), &[]);
+        known.and_then(|known| known.with_unseen(version, own)).or_else(|| (!self.is_private()).then(shared))
     }
 
     /// Extends it over the adjacent gap behind it. Its condition must stand for both.
@@ -183,8 +185,7 @@ impl IndexGaps {
     }
 
     /// An open transaction has written a key of this gap. If it `may_split`, the key gets a gap of its own, so that the rest still
-    /// serves that transaction. Tells whether it has. A private gap loses the key, unless it serves the layer's transaction, which has
-    /// the versions `own`, and another has written it.
+    /// serves that transaction. Tells whether it has. The gap loses the key if [`Gap::condition_with`] finds no condition.
     pub fn note_undecided(
         &mut self,
         (at, key): (usize, &[u8]),
@@ -193,17 +194,15 @@ impl IndexGaps {
         may_split: bool,
     ) -> bool {
         let gap = &mut self.gaps[at];
-        let known = gap.condition.as_deref();
-        let condition = match known.filter(|known| !known.is_shared()) {
-            Some(private) => private.with_unseen(version, own).filter(|_| may_split),
-            None if !may_split || known.is_some_and(|known| known.versions.covers(&version)) => {
-                gap.add_undecided(version);
-                return false;
-            }
-            None => Some(Condition::new(version.with(known.map(|known| known.versions)), &[])),
-        };
+        let condition = gap.condition_with(version, own);
         if condition.is_none() {
             self.cut(at, key);
+            return false;
+        }
+        if !may_split
+            || gap.condition.as_ref().is_some_and(|known| known.is_shared() && known.versions.covers(&version))
+        {
+            gap.condition = condition;
             return false;
         }
         let part = Gap { condition, ..Gap::new(key, &successor(key), gap.since, 1) };

@@ -8,10 +8,11 @@
 use super::gaps::without_partition;
 use super::index_gaps::{Gap, IndexGaps, Reader};
 use super::spilled_keys::{Decisions, kept_by_rollback};
+use super::undecided::Undecided;
 use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::retention::{Provisional, Resolution};
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
 
 /// The memory of one layer.
 pub const BYTES_MAX: usize = 256 << 10;
@@ -26,7 +27,7 @@ pub struct Layer {
     pub indexes: HashMap<u64, IndexGaps>,
     /// At least their memory: it is only counted exactly when it passes the bound.
     pub bytes: usize,
-    /// The provisional versions of its transaction, when that last added a gap, spilled or rolled back. The shared layer has none.
+    /// The provisional versions of its transaction. The shared layer has none.
     pub own: Rc<[Timestamp]>,
 }
 
@@ -61,28 +62,39 @@ impl Layer {
         }
     }
 
-    /// Cuts a key out of its gap, if a decision has changed it for that gap's readers.
-    fn cut_if(&mut self, key: &[u8], is_changed: impl Fn(&Gap) -> bool) {
+    /// Cuts a key out of its gap, if a decision has changed it for that gap's readers. `lost` sees the gap before.
+    fn cut_if(&mut self, key: &[u8], is_changed: impl Fn(&Gap) -> bool, lost: impl Fn(&Gap)) {
         if let Some(index) = self.indexes.get_mut(&head_of(key, 0))
             && let Some(at) = index.find(key).filter(|at| is_changed(&index.gaps[*at]))
         {
+            lost(&index.gaps[at]);
             let part = index.gaps[at].bytes() + 2 * key.len();
             index.cut(at, key);
             self.grow(part);
         }
     }
 
+    /// The tree gains versions in bulk, between any two keys that they `touch`. Only an open `version` leaves those gaps.
+    pub fn note_load(&mut self, version: Option<Undecided>, touches: impl Fn(&[u8], &[u8]) -> bool) {
+        let own = self.own.clone();
+        self.retain(|gap| {
+            if !touches(&gap.start, &gap.end) {
+                return true;
+            }
+            gap.condition = version.and_then(|version| gap.condition_with(version, &own));
+            gap.condition.is_some()
+        });
+    }
+
     /// Cuts the committed keys out, and shows `lost` each gap that had one.
     pub fn cut_committed(&mut self, decisions: &Decisions, lost: impl Fn(&Gap)) {
-        for key in decisions.committed() {
-            self.cut_if(key, |gap| gap.condition.as_ref().inspect(|_| lost(gap)).is_some());
-        }
+        decisions.committed().for_each(|key| self.cut_if(key, |gap| gap.condition.is_some(), &lost));
     }
 
     /// If its transaction has rolled back to a savepoint, its gaps lose the keys of the undone versions, and serve it again.
     pub fn note_rollback(&mut self, decisions: &Decisions, provisional: &Provisional) {
         let Some(kept) = kept_by_rollback(&self.own, provisional) else { return };
-        decisions.undone().for_each(|key| self.cut_if(key, Gap::is_private));
+        decisions.undone().for_each(|key| self.cut_if(key, Gap::is_private, |_| ()));
         for (name, index) in &mut self.indexes {
             for condition in index.gaps.iter_mut().filter_map(|gap| gap.condition.as_mut()) {
                 if decisions.lists_undone(self.own[kept], without_partition(*name), condition.versions.checked) {
@@ -126,6 +138,8 @@ pub struct Layers {
     pub shared: Layer,
     /// Each with its `Reader::owner`.
     own: Vec<(Timestamp, Layer)>,
+    /// The provisional versions of each open transaction, by the first. A reader may see only some, so a new layer takes them from here.
+    transactions: BTreeMap<Timestamp, Rc<[Timestamp]>>,
 }
 
 impl Layers {
@@ -148,9 +162,6 @@ impl Layers {
             self.copy(name, owner, provisional);
         }
         for (other, layer) in &mut self.own {
-            if let Some(reader) = reader.filter(|_| Some(*other) == owner) {
-                layer.own = reader.own.clone();
-            }
             if (gap.condition.is_none() || Some(*other) == owner) && layer.indexes.contains_key(&name) {
                 layer.add(name, gap.clone());
                 is_kept = true;
@@ -161,10 +172,12 @@ impl Layers {
         }
     }
 
-    /// See `Lsm::note_spill`.
-    pub fn note_spill(&mut self, own: &[Timestamp], new: &[Timestamp]) {
-        if let Some((_, layer)) = self.own.iter_mut().find(|(owner, _)| Some(owner) == own.first()) {
-            layer.own = [own, new].concat().into();
+    /// These are all provisional versions of one transaction now.
+    pub fn note_own_versions(&mut self, own: &Rc<[Timestamp]>) {
+        let Some(&owner) = own.first() else { return };
+        self.transactions.insert(owner, own.clone());
+        if let Some((_, layer)) = self.own.iter_mut().find(|(other, _)| *other == owner) {
+            layer.own = own.clone();
         }
     }
 
@@ -172,7 +185,8 @@ impl Layers {
     fn copy(&mut self, name: u64, owner: Timestamp, provisional: &Provisional) {
         self.forget_decided(provisional);
         if self.own.len() < OWN_LAYERS_MAX && self.own.iter().all(|(other, _)| *other != owner) {
-            self.own.push((owner, Layer::default()));
+            let own = self.transactions.get(&owner).cloned().unwrap_or_default();
+            self.own.push((owner, Layer { own, ..Layer::default() }));
         }
         let lacking = self.own.iter_mut().find(|(other, layer)| *other == owner && !layer.indexes.contains_key(&name));
         if let Some((_, layer)) = lacking {
@@ -184,7 +198,8 @@ impl Layers {
 
     /// Forgets the layers of the transactions that have ended.
     pub fn forget_decided(&mut self, provisional: &Provisional) {
-        self.own
-            .retain(|(owner, layer)| provisional.get(*owner) == Some(Resolution::Open) && !layer.indexes.is_empty());
+        let is_open = |owner: &Timestamp| provisional.get(*owner) == Some(Resolution::Open);
+        self.own.retain(|(owner, layer)| is_open(owner) && !layer.indexes.is_empty());
+        self.transactions.retain(|owner, _| is_open(owner));
     }
 }

@@ -4,6 +4,7 @@
 //! Invariant: all versions of the key from `oldest` to `newest` are rolled back, or covered by the condition. A flush or a
 //! compaction gives a provisional version its commit time, so no version may have committed within that time either.
 
+use super::eviction::RandomEviction;
 use super::gaps::index_of;
 use super::index_gaps::Reader;
 use super::layers::{BYTES_MAX, KEPT_GAPS};
@@ -71,7 +72,7 @@ pub struct Piles {
     known: RefCell<Vec<Known>>,
     /// No pile has a newer version.
     newest: Cell<Timestamp>,
-    evictions: Cell<u64>,
+    eviction: RandomEviction,
     retention: Rc<Retention>,
 }
 
@@ -136,9 +137,7 @@ impl Piles {
     fn make_room(&self, piles: &mut Vec<Known>) {
         let mut bytes: usize = piles.iter().map(Known::bytes).sum();
         while bytes > BYTES_MAX && piles.len() > KEPT_GAPS {
-            // Polls meet the piles in the same order each time, so the oldest would be the one that they need next.
-            self.evictions.update(|count| count.wrapping_add(0x9e37_79b9_7f4a_7c15));
-            let place = (self.evictions.get() >> u32::BITS) as usize % piles.len();
+            let place = self.eviction.next_of(piles.len());
             if !std::mem::take(&mut piles[place].is_used) {
                 bytes -= piles.remove(place).bytes();
             }

@@ -23,15 +23,38 @@ fn has(ranges: &EmptyRanges, row: u64, lsm: &Lsm) -> bool {
 }
 
 #[test]
-fn a_write_cuts_its_key_and_a_load_ends_the_ranges_that_it_touches() {
-    for as_sstables in [false, true] {
+fn a_write_cuts_its_key_once_the_reader_sees_it() {
+    let ways = ["spill", "load", "sstables"].into_iter();
+    for (way, is_own) in ways.flat_map(|way| [(way, false), (way, true)]) {
         simulated(|env| async move {
             let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-            let ranges = ranges_of(&lsm, &[100..110, 0..10, 200..210]);
+            let view = View { own: is_own.then_some(Timestamp(10)).into_iter().collect(), ..reader().view };
+            let (mut ranges, reader) = (EmptyRanges::default(), Readers { view, ..reader() });
+            for first in [100, 0, 200] {
+                ranges.add((row_key(1, first)..row_key(1, first + 10), 2), &reader, WriteMark::now(&lsm), &lsm);
+            }
+            let empty = |reader: &mut Readers| {
+                let rows = [4, 5, 6, 10, 104, 105, 204, 205].into_iter();
+                Vec::from_iter(
+                    rows.filter(|row| ranges.follow(&row_key(1, *row), reader, &lsm, |_| Some(())).is_some()),
+                )
+            };
             [5, 205].into_iter().for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 5));
-            load(&env, &lsm, 105..106, 10, as_sstables).await;
-            let rows = [4, 5, 6, 10, 104, 105, 204, 205].into_iter().filter(|row| has(&ranges, *row, &lsm));
-            assert_eq!(Vec::from_iter(rows), [4, 6, 204]);
+            for (row, version) in [(50, 9), (105, 10)] {
+                match way {
+                    "spill" => spill(&lsm, row..row + 1, Some(b"job"), version),
+                    _ => load(&env, &lsm, row..row + 1, version, way == "sstables").await,
+                }
+                let mut reader = reader.clone();
+                assert_eq!(empty(&mut reader).contains(&105), row == 50 || !is_own, "{way}, {is_own}, {row}");
+                assert_eq!(reader.unseen.decision.is_some(), row == 105 && !is_own, "{way}, {is_own}, {row}");
+            }
+            if !is_own {
+                register(&lsm, &[10], Resolution::Committed(Timestamp(11)));
+                lsm.note_decisions();
+                let expected = if way == "sstables" { &[][..] } else { &[4, 6, 104, 204] };
+                assert_eq!(empty(&mut Readers { view: View::at(Timestamp(11)), ..reader }), expected, "{way}");
+            }
             lsm.close().await.unwrap();
         });
     }

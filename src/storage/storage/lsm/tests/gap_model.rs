@@ -100,14 +100,23 @@ impl Model {
         }
     }
 
+    /// Registers the next version of a transaction. A follower's tree does not learn to which one it belongs.
+    fn begin_version(&mut self, number: usize) -> Timestamp {
+        let at = self.tick();
+        self.lsm.retention().provisional.borrow_mut().set(at, Resolution::Open);
+        if !self.random.one_in(4) {
+            self.lsm.note_own_versions(&self.open[number].iter().map(|(at, _)| *at).chain([at]).collect());
+        }
+        at
+    }
+
     /// A transaction ends, spills, loads in bulk or arrives as SSTables.
     async fn transact(&mut self, env: &Env) {
         let number = self.random.below(2) as usize;
         if !self.open[number].is_empty() && self.random.one_in(2) {
             return self.decide(number);
         }
-        let at = self.tick();
-        self.lsm.engine().options.retention.provisional.borrow_mut().set(at, Resolution::Open);
+        let at = self.begin_version(number);
         let writes = self.writes(Some(number));
         let bulk = bulk_of(env, writes.iter().map(|(row, value)| (self.key(*row), value.as_deref())), at.0).await;
         match self.random.below(6) {
@@ -132,10 +141,9 @@ impl Model {
         let mut rows = Rows::from_iter((8..11).filter(is_free).map(|row| (row, None)));
         rows.extend(self.writes(Some(number)));
         for _ in 0..6 {
-            let (at, is_live) = (self.tick(), !self.random.one_in(4));
+            let (at, is_live) = (self.begin_version(number), !self.random.one_in(4));
             let writes =
                 rows.keys().map(|row| (*row, is_live.then(|| format!("{row} {}", at.0).into_bytes()))).collect();
-            self.lsm.engine().options.retention.provisional.borrow_mut().set(at, Resolution::Open);
             self.apply(&writes, at);
             self.open[number].push((at, writes));
         }

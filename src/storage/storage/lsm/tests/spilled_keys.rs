@@ -1,7 +1,7 @@
 //! A commit or a rollback changes only its own keys in the gaps, piles and row lists of open transactions.
 
 use super::gaps::DIRECTIONS;
-use super::undecided::{load, register, scan_at, spill};
+use super::undecided::{load, register, scan_at, scan_with, spill};
 use super::{open, row_key, simulated, write_rows};
 use crate::base::time::Timestamp;
 use crate::env::Env;
@@ -163,6 +163,7 @@ fn a_rollback_to_a_savepoint_brings_back_only_its_own_rows() {
             } else if way == "forgotten" {
                 (10_000..15_000).for_each(|version| spill(&lsm, version..version + 1, None, version));
             }
+            lsm.note_own_versions(&own.iter().copied().map(Timestamp).collect());
             assert!(scan(&own).await.1 >= 1000, "the control");
             register(&lsm, &own[990..], Resolution::Aborted);
             if way.ends_with("no notice") {
@@ -178,18 +179,56 @@ fn a_rollback_to_a_savepoint_brings_back_only_its_own_rows() {
     }
 }
 
+async fn write_jobs(env: &Env, lsm: &Lsm, (way, jobs): (&str, u64), version: u64) {
+    let rows = (1..2000).step_by(2000 / jobs as usize);
+    match way {
+        "spill" => spill(lsm, rows, Some(b"job"), version),
+        _ => load(env, lsm, rows, version, way == "sstables").await,
+    }
+}
+
+/// Beyond 256 keys a spill adds its version to whole gaps, as a load does.
+const WAYS: [(&str, u64); 4] = [("spill", 200), ("spill", 1000), ("load", 200), ("sstables", 200)];
+
 #[test]
-fn a_transaction_seeks_past_what_another_spills_among_its_deletes() {
+fn a_transaction_seeks_past_what_another_writes_among_its_deletes() {
     // It may also write the rows itself: in a new version, or in a further part of its last one.
-    for (version, is_own) in [(3000, false), (3000, true), (2008, true)] {
+    let writers = [(3000, false), (3000, true), (2008, true)].into_iter();
+    for ((version, is_own), way) in writers.flat_map(|writer| WAYS.map(|way| (writer, way))) {
         simulated(|env| async move {
             let (lsm, mut own) = beside_idle(&env, true).await;
             assert!(scan_at(&lsm, 4, &own, Direction::Forward).await.1 >= 1000, "the control");
-            spill(&lsm, (1..2000).step_by(10), Some(b"job"), version);
             own.extend((is_own && !own.contains(&version)).then_some(version));
+            lsm.note_own_versions(&own.iter().copied().map(Timestamp).collect());
+            write_jobs(&env, &lsm, way, version).await;
             let (rows, steps, has_passed_newer) = scan_at(&lsm, 4, &own, Direction::Forward).await;
-            assert_eq!((rows, has_passed_newer), if is_own { (200, false) } else { (0, true) });
-            assert!(is_own || steps <= 2, "{steps} steps");
+            assert_eq!((rows as u64, has_passed_newer), if is_own { (way.1, false) } else { (0, true) });
+            assert!(is_own || steps <= 2, "{way:?}: {steps} steps");
+            if !is_own {
+                register(&lsm, &[version], Resolution::Committed(Timestamp(COMMIT)));
+                lsm.note_decisions();
+                assert_eq!(scan_at(&lsm, COMMIT, &own, Direction::Forward).await.0 as u64, way.1);
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+/// The scans of a statement do not see what it has spilled itself. The poller has deleted the jobs, or has only spilled elsewhere.
+#[test]
+fn a_scan_that_sees_only_some_versions_of_its_transaction_costs_it_no_gap() {
+    for (deletes, way) in [true, false].into_iter().flat_map(|deletes| WAYS.map(|way| (deletes, way))) {
+        simulated(|env| async move {
+            let (lsm, mut own) = beside_idle(&env, deletes).await;
+            own.extend((!deletes).then_some(OTHER).into_iter().chain([2500]));
+            register(&lsm, &own, Resolution::Open);
+            let all = View { snapshot: Timestamp(4), own: own.iter().copied().map(Timestamp).collect() };
+            let earlier = View { own: all.own[..own.len() - 1].into(), ..all.clone() };
+            lsm.note_own_versions(&all.own);
+            assert!(scan_with(&lsm, earlier, Direction::Forward).await.1 >= 1000, "the control");
+            write_jobs(&env, &lsm, way, 3000).await;
+            let (rows, steps, _) = scan_with(&lsm, all, Direction::Forward).await;
+            assert!(rows == 0 && steps <= 2, "{deletes}, {way:?}: {rows} rows, {steps} steps");
             lsm.close().await.unwrap();
         });
     }

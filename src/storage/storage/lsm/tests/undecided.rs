@@ -38,6 +38,12 @@ pub async fn scan_as(lsm: &Lsm, own: &[u64], direction: Direction) -> (usize, u6
 
 pub async fn scan_at(lsm: &Lsm, snapshot: u64, own: &[u64], direction: Direction) -> (usize, u64, bool) {
     let view = View { snapshot: Timestamp(snapshot), own: own.iter().copied().map(Timestamp).collect() };
+    lsm.note_own_versions(&view.own);
+    scan_with(lsm, view, direction).await
+}
+
+/// The same for a view that may lack the last versions of its transaction.
+pub async fn scan_with(lsm: &Lsm, view: View, direction: Direction) -> (usize, u64, bool) {
     let (before, mut rows) = (lsm.statistics().skipped_entries, 0);
     let mut cursor =
         lsm.cursor(view, (Bound::Included(row_key(1, 0)), Bound::Excluded(row_key(1, 1 << 40))), direction);
