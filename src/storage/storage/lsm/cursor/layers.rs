@@ -1,7 +1,7 @@
 //! Keeps the gaps that serve one transaction from taking the place of those that serve other readers, and bounds their memory.
 //!
 //! A key is in one gap of a layer at most. All readers use the shared layer, until one finds a gap whose condition depends on its own
-//! versions. Its transaction then gets a layer with a copy of that index's gaps.
+//! versions, or has spilled beside another open transaction. Its transaction then gets a layer with a copy of that index's gaps.
 //!
 //! Invariant: every layer gets every write. So any layer is right for any reader, and the choice only saves steps.
 
@@ -151,6 +151,14 @@ impl Layers {
     /// The gaps of an index for a reader with this owner.
     #[inline]
     pub fn of_reader(&mut self, name: u64, owner: Option<Timestamp>) -> Option<&mut IndexGaps> {
+        // The next spill of another transaction may extend a shared condition over the time of this one's versions.
+        if let Some(owner) = owner
+            && self.transactions.len() > 1
+            && self.transactions.contains_key(&owner)
+            && self.shared.indexes.contains_key(&name)
+        {
+            self.copy(name, owner);
+        }
         let own = self.own.iter_mut().find(|(other, _)| Some(*other) == owner);
         own.and_then(|(_, layer)| layer.indexes.get_mut(&name)).or_else(|| self.shared.indexes.get_mut(&name))
     }
@@ -159,7 +167,8 @@ impl Layers {
     pub fn add(&mut self, gap: Gap, reader: Option<&Reader>, provisional: &Provisional) {
         let (name, owner, mut is_kept) = (head_of(&gap.start, 0), reader.and_then(Reader::owner), false);
         if let Some(owner) = owner.filter(|_| gap.condition.as_ref().is_some_and(|condition| condition.has_own())) {
-            self.copy(name, owner, provisional);
+            self.forget_decided(provisional);
+            self.copy(name, owner);
         }
         for (other, layer) in &mut self.own {
             if (gap.condition.is_none() || Some(*other) == owner) && layer.indexes.contains_key(&name) {
@@ -182,8 +191,7 @@ impl Layers {
     }
 
     /// Gives a transaction its copy of an index's gaps, if it has none and there is room.
-    fn copy(&mut self, name: u64, owner: Timestamp, provisional: &Provisional) {
-        self.forget_decided(provisional);
+    fn copy(&mut self, name: u64, owner: Timestamp) {
         if self.own.len() < OWN_LAYERS_MAX && self.own.iter().all(|(other, _)| *other != owner) {
             let own = self.transactions.get(&owner).cloned().unwrap_or_default();
             self.own.push((owner, Layer { own, ..Layer::default() }));

@@ -234,6 +234,28 @@ fn no_lookahead_takes_its_gap_from_a_transaction_that_has_spilled() {
     }
 }
 
+/// The poller has spilled elsewhere, and has needed no gap of its own so far.
+#[test]
+fn a_transaction_keeps_its_gaps_when_another_spills_before_and_after_it() {
+    for direction in DIRECTIONS {
+        simulated(|env| async move {
+            let lsm = purged_queue(&env).await;
+            assert_eq!(cost(&lsm, 4, direction).await, (1, 2000), "the control");
+            register(&lsm, &[11], Resolution::Open);
+            for (first, own) in [(1, &[10][..]), (3, &[10, 12])] {
+                lsm.note_own_versions(&own.iter().copied().map(Timestamp).collect());
+                spill(&lsm, (first..2000).step_by(4), Some(b"job"), own[own.len() - 1]);
+                for reader in [&[11][..], &[]] {
+                    let (rows, steps, _) = scan_as(&lsm, reader, direction).await;
+                    assert!(rows == 1 && steps <= 2, "{direction:?}, {own:?}, {reader:?}: {steps} steps");
+                }
+            }
+            assert_eq!(scan_as(&lsm, &[10, 12], direction).await.0, 1001);
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
 /// Two transactions have deleted their own inserts, and two others have spilled elsewhere meanwhile.
 #[test]
 fn transactions_that_poll_in_turns_keep_their_gaps() {
