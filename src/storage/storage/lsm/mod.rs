@@ -389,7 +389,7 @@ impl Lsm {
         found
     }
 
-    /// Tells all provisional versions of a transaction, before a new one is written and after a rollback. Without them it loses its gaps.
+    /// Must get all provisional versions of a transaction before a new one is written, and after a rollback, or it loses its gaps.
     pub fn note_own_versions(&self, own: &Rc<[Timestamp]>) {
         self.engine().cleanup.gaps.note_own_versions(own);
     }

@@ -21,7 +21,7 @@ use std::rc::Rc;
 
 /// Each write of a value searches the indexes of its buffer.
 const INDEXES_MAX: usize = 16;
-/// After so many committed writes among them without a scan, ranges cost the writers more than they would save a poll.
+/// After so many searches by writes without a scan, ranges cost the writers more than they would save a poll.
 const IDLE_WRITES_MAX: u32 = 8192;
 /// The memory of one index, beyond which a cut ends its range.
 const BYTES_MAX: usize = 64 << 10;
@@ -75,7 +75,7 @@ pub struct Ranges {
     /// Has the first 16 bytes of all their keys, which spares most writes the search.
     heads: RangeInclusive<u128>,
     bytes: usize,
-    /// The committed writes within `heads` since a scan last looked them up.
+    /// The writes within `heads` since a scan last looked them up, except those of unseen open versions, which need no search.
     idle_writes: u32,
     /// Once the tree has dropped them, they stay empty.
     pub is_dropped: bool,
@@ -135,7 +135,7 @@ impl Ranges {
             return;
         }
         match self.unseen(*undecided) {
-            Some(version) => self.note_unseen(version, |ranges| ranges.around(key).is_some()),
+            Some(version) => self.note_unseen(version),
             None if self.idle_writes >= IDLE_WRITES_MAX => self.drop_all(),
             None => {
                 self.idle_writes += 1;
@@ -144,13 +144,16 @@ impl Ranges {
         }
     }
 
-    /// The tree gains versions in bulk, between any two keys that they `touch`. Only an open `version` leaves those ranges.
+    /// The tree gains versions in bulk, between any two keys that they `touch`. Such a range ends unless their `version` is open and unseen.
     pub fn note_load(&mut self, version: Option<Undecided>, touches: impl Fn(&[u8], &[u8]) -> bool) {
-        if let Some(version) = self.unseen(version) {
-            return self.note_unseen(version, |ranges| ranges.ends.iter().any(|(start, end)| touches(start, end)));
+        match self.unseen(version) {
+            Some(version) if self.ends.iter().any(|(start, end)| touches(start, end)) => self.note_unseen(version),
+            Some(_) => {}
+            None => {
+                let touched = self.ends.extract_if(.., |start, end| touches(start, end));
+                self.bytes -= touched.map(|(start, end)| range_bytes(&start, &end)).sum::<usize>();
+            }
         }
-        let touched = self.ends.extract_if(.., |start, end| touches(start, end));
-        self.bytes -= touched.map(|(start, end)| range_bytes(&start, &end)).sum::<usize>();
     }
 
     /// The open version, unless their readers see it.
@@ -158,10 +161,8 @@ impl Ranges {
         version.filter(|version| self.readers.view.own.binary_search(&version.newest).is_err())
     }
 
-    fn note_unseen(&mut self, version: Undecided, lies_within: impl FnOnce(&Ranges) -> bool) {
-        if self.readers.unseen.decision.is_none() && lies_within(self) {
-            self.readers.unseen.decision = Some(version.checked);
-        }
+    fn note_unseen(&mut self, version: Undecided) {
+        self.readers.unseen.decision.get_or_insert(version.checked);
     }
 
     /// Cuts the committed keys out if they had unseen versions, so that they serve later snapshots too.

@@ -97,8 +97,8 @@ impl Gap {
         self.condition.as_ref().is_some_and(|condition| !condition.is_shared())
     }
 
-    /// Its condition once it has this version too, if it then serves any reader. If it serves the layer's transaction, which has the
-    /// versions `own`, it goes on to, unless the version is among those.
+    /// Its condition once it has this version too, if it then serves any reader. It keeps serving the layer's transaction, unless the
+    /// version is among that transaction's `own`.
     pub fn condition_with(&self, version: Undecided, own: &[Timestamp]) -> Option<Box<Condition>> {
         let known = self.condition.as_deref();
         let shared = || Condition::new(version.with(known.map(|known| known.versions)), &[]);

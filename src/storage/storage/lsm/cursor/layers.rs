@@ -1,7 +1,7 @@
 //! Keeps the gaps that serve one transaction from taking the place of those that serve other readers, and bounds their memory.
 //!
 //! A key is in one gap of a layer at most. All readers use the shared layer, until one finds a gap whose condition depends on its own
-//! versions, or has spilled beside another open transaction. Its transaction then gets a layer with a copy of that index's gaps.
+//! versions, or scans while it and another transaction have provisional versions. It then gets a layer with a copy of that index's gaps.
 //!
 //! Invariant: every layer gets every write. So any layer is right for any reader, and the choice only saves steps.
 
@@ -19,7 +19,9 @@ pub const BYTES_MAX: usize = 256 << 10;
 /// So many gaps stay beyond that, so that a short queue keeps its own however long its keys are.
 pub const KEPT_GAPS: usize = 128;
 /// Each layer costs every write into its indexes a search. Further transactions use the shared layer.
-const OWN_LAYERS_MAX: usize = 16;
+const OWN_LAYERS_MAX: usize = 20;
+/// A transaction gets a layer before it needs one only while there are fewer, because it may never scan again.
+const EARLY_LAYERS_MAX: usize = 4;
 
 /// Gaps by the name of their index.
 #[derive(Default)]
@@ -74,7 +76,7 @@ impl Layer {
         }
     }
 
-    /// The tree gains versions in bulk, between any two keys that they `touch`. Only an open `version` leaves those gaps.
+    /// The tree gains versions in bulk, between any two keys that they `touch`. Such a gap ends unless it can take their open `version`.
     pub fn note_load(&mut self, version: Option<Undecided>, touches: impl Fn(&[u8], &[u8]) -> bool) {
         let own = self.own.clone();
         self.retain(|gap| {
@@ -157,7 +159,7 @@ impl Layers {
             && self.transactions.contains_key(&owner)
             && self.shared.indexes.contains_key(&name)
         {
-            self.copy(name, owner);
+            self.copy(name, owner, EARLY_LAYERS_MAX);
         }
         let own = self.own.iter_mut().find(|(other, _)| Some(*other) == owner);
         own.and_then(|(_, layer)| layer.indexes.get_mut(&name)).or_else(|| self.shared.indexes.get_mut(&name))
@@ -168,7 +170,7 @@ impl Layers {
         let (name, owner, mut is_kept) = (head_of(&gap.start, 0), reader.and_then(Reader::owner), false);
         if let Some(owner) = owner.filter(|_| gap.condition.as_ref().is_some_and(|condition| condition.has_own())) {
             self.forget_decided(provisional);
-            self.copy(name, owner);
+            self.copy(name, owner, OWN_LAYERS_MAX);
         }
         for (other, layer) in &mut self.own {
             if (gap.condition.is_none() || Some(*other) == owner) && layer.indexes.contains_key(&name) {
@@ -190,17 +192,18 @@ impl Layers {
         }
     }
 
-    /// Gives a transaction its copy of an index's gaps, if it has none and there is room.
-    fn copy(&mut self, name: u64, owner: Timestamp) {
-        if self.own.len() < OWN_LAYERS_MAX && self.own.iter().all(|(other, _)| *other != owner) {
+    /// Gives a transaction its copy of an index's gaps, if it has none. It gets a new layer only among fewer than `layers_max`.
+    fn copy(&mut self, name: u64, owner: Timestamp, layers_max: usize) {
+        if self.own.len() < layers_max && self.own.iter().all(|(other, _)| *other != owner) {
             let own = self.transactions.get(&owner).cloned().unwrap_or_default();
             self.own.push((owner, Layer { own, ..Layer::default() }));
         }
         let lacking = self.own.iter_mut().find(|(other, layer)| *other == owner && !layer.indexes.contains_key(&name));
         if let Some((_, layer)) = lacking {
             let copy = self.shared.indexes.get(&name).cloned().unwrap_or_default();
-            layer.bytes += copy.bytes();
+            let bytes = copy.bytes();
             layer.indexes.insert(name, copy);
+            layer.grow(bytes);
         }
     }
 

@@ -40,13 +40,13 @@ fn a_write_cuts_its_key_once_the_reader_sees_it() {
                 )
             };
             [5, 205].into_iter().for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 5));
-            for (row, version) in [(50, 9), (105, 10)] {
+            for (row, version) in [(500, 9), (105, 10)] {
                 match way {
                     "spill" => spill(&lsm, row..row + 1, Some(b"job"), version),
                     _ => load(&env, &lsm, row..row + 1, version, way == "sstables").await,
                 }
                 let mut reader = reader.clone();
-                assert_eq!(empty(&mut reader).contains(&105), row == 50 || !is_own, "{way}, {is_own}, {row}");
+                assert_eq!(empty(&mut reader).contains(&105), row == 500 || !is_own, "{way}, {is_own}, {row}");
                 assert_eq!(reader.unseen.decision.is_some(), row == 105 && !is_own, "{way}, {is_own}, {row}");
             }
             if !is_own {
