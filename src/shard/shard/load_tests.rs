@@ -145,7 +145,7 @@ fn a_load_is_its_own_until_it_commits_and_everybodys_then() {
 /// Between its spill and another transaction's, the poller has loaded rows, or has loaded some and rolled them back.
 #[test]
 fn a_load_leaves_a_transaction_the_gaps_of_its_deletes() {
-    for rolls_back in [false, true] {
+    for (rolls_back, polls_first) in [(false, true), (true, true), (true, false)] {
         let dir = tempfile::tempdir().unwrap();
         alone(dir.path().into(), move |shard| async move {
             let jobs = |first| (first..4000).step_by(2).map(name);
@@ -157,10 +157,15 @@ fn a_load_leaves_a_transaction_the_gaps_of_its_deletes() {
             };
             let deletes = jobs(0).map(|job| Write { key: user_key(&job), kind: WriteKind::Delete });
             poller.write(1, deletes.collect()).await.unwrap();
-            assert!(poll(2).await.1 >= 2000, "the control");
+            if polls_first {
+                assert!(poll(2).await.1 >= 2000, "the control");
+            }
             poller.load(3, 10_000..10_100).await.unwrap();
             if rolls_back {
                 poller.roll_back(3).await;
+            }
+            if !polls_first {
+                assert!(poll(4).await.1 >= 2000, "the control");
             }
             idle.write(1, jobs(1).map(|job| insert(&job, "")).collect()).await.unwrap();
             let (rows, steps) = poll(4).await;

@@ -337,6 +337,8 @@ fn a_commit_of_unknown_keys_ends_the_ranges_that_had_unseen_versions() {
         }
         model.steps(Direction::Forward).await;
         model.end_other(true).await;
+        // A newer unseen version must not hide that commit.
+        model.spill_other(53).await;
         assert!(model.steps(Direction::Forward).await >= 100);
     });
 }
@@ -392,7 +394,7 @@ fn a_scan_keeps_the_rows_that_a_compaction_removes_while_it_is_open() {
     });
 }
 
-/// So many new rows make the tree join the gaps around them.
+/// Together with those of another transaction, so many new rows make the tree join the gaps around them.
 #[test]
 fn a_transaction_keeps_its_gaps_when_it_spills_rows_among_its_deletes() {
     simulate(|env| async move {
@@ -402,11 +404,14 @@ fn a_transaction_keeps_its_gaps_when_it_spills_rows_among_its_deletes() {
         }
         model.write_own(5000, Some(BUFFER_BYTES)).await;
         assert!(model.steps(Direction::Forward).await >= 4000, "the control");
-        for row in (1..4000).step_by(12) {
+        for row in (3..4000).step_by(40) {
+            model.spill_other(row).await;
+        }
+        for row in (1..4000).step_by(20) {
             model.write_own(row, Some(1)).await;
         }
         model.write_own(5000, Some(BUFFER_BYTES)).await;
         let steps = model.steps(Direction::Forward).await;
-        assert!(steps < 2000, "{steps} steps");
+        assert!(steps <= 201, "{steps} steps for 200 new rows");
     });
 }
