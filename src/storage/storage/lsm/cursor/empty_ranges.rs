@@ -75,7 +75,7 @@ pub struct Ranges {
     /// Has the first 16 bytes of all their keys, which spares most writes the search.
     heads: RangeInclusive<u128>,
     bytes: usize,
-    /// The writes within `heads` since a scan last looked them up, except those of unseen open versions, which need no search.
+    /// The writes that have searched them since a scan last looked them up.
     idle_writes: u32,
     /// Once the tree has dropped them, they stay empty.
     pub is_dropped: bool,
@@ -135,7 +135,14 @@ impl Ranges {
             return;
         }
         match self.unseen(*undecided) {
-            Some(version) => self.note_unseen(version),
+            Some(_) if self.readers.unseen.decision.is_some() => {}
+            Some(version) => {
+                self.idle_writes += 1;
+                // With unseen versions, each of their polls in a cluster needs the timestamp oracle.
+                if self.idle_writes >= IDLE_WRITES_MAX || self.around(key).is_some() {
+                    self.note_unseen(version);
+                }
+            }
             None if self.idle_writes >= IDLE_WRITES_MAX => self.drop_all(),
             None => {
                 self.idle_writes += 1;

@@ -40,13 +40,13 @@ fn a_write_cuts_its_key_once_the_reader_sees_it() {
                 )
             };
             [5, 205].into_iter().for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 5));
-            for (row, version) in [(500, 9), (105, 10)] {
+            for (row, version) in [(50, 9), (105, 10)] {
                 match way {
                     "spill" => spill(&lsm, row..row + 1, Some(b"job"), version),
                     _ => load(&env, &lsm, row..row + 1, version, way == "sstables").await,
                 }
                 let mut reader = reader.clone();
-                assert_eq!(empty(&mut reader).contains(&105), row == 500 || !is_own, "{way}, {is_own}, {row}");
+                assert_eq!(empty(&mut reader).contains(&105), row == 50 || !is_own, "{way}, {is_own}, {row}");
                 assert_eq!(reader.unseen.decision.is_some(), row == 105 && !is_own, "{way}, {is_own}, {row}");
             }
             if !is_own {
@@ -58,6 +58,21 @@ fn a_write_cuts_its_key_once_the_reader_sees_it() {
             lsm.close().await.unwrap();
         });
     }
+}
+
+#[test]
+fn a_large_spill_between_the_ranges_stops_searching_them() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        let ranges = ranges_of(&lsm, &[0..5, 30_000..30_005]);
+        for (rows, has_unseen) in [(10..8000, false), (8000..20_000, true)] {
+            spill(&lsm, rows, Some(b"job"), 10);
+            let mut reader = reader();
+            assert!(ranges.follow(&row_key(1, 1), &mut reader, &lsm, |_| Some(())).is_some());
+            assert_eq!(reader.unseen.decision.is_some(), has_unseen);
+        }
+        lsm.close().await.unwrap();
+    });
 }
 
 #[test]
