@@ -66,8 +66,8 @@ impl DeleteRuns {
     /// The scan passes a delete. Returns the buffered key behind which it may go on with a new cursor.
     pub fn pass(&mut self, key: &[u8], forward: bool, cursor: &Cursor, lsm: &Lsm, buffer: &Buffer) -> Option<Vec<u8>> {
         self.run.get_or_insert_with(|| (key.to_vec(), 0)).1 += 1;
-        // The first cursor keeps its SSTables. A new one might lack versions that a compaction has removed since.
-        if !self.opened.has_same_sources(lsm) {
+        // The first cursor keeps its SSTables. Below the horizon, a new one might lack versions that a compaction has removed since.
+        if self.reader.view.snapshot < lsm.retention().horizon_of(key) {
             return None;
         }
         let far = buffer.empty_ranges.follow(key, &mut self.reader, lsm, |range| {

@@ -375,6 +375,24 @@ fn a_range_does_not_hide_an_own_row_that_its_scan_did_not_see() {
 }
 
 #[test]
+fn a_scan_seeks_past_the_deletes_after_a_compaction_that_keeps_its_snapshot() {
+    simulate(|env| async move {
+        let mut model = Model::new(&env, 1, 300).await;
+        for row in (0..200).step_by(2) {
+            model.write_own(row, None).await;
+        }
+        assert!(model.steps(Direction::Forward).await >= 100, "the control");
+        model.readings = vec![model.open((0, model.statement), (0, 300), Direction::Forward).await];
+        let lsm = model.transactions.lsm().clone();
+        lsm.retention().horizon.set(model.transactions.sequencer().last());
+        lsm.vacuum(None).await.unwrap();
+        let before = lsm.statistics().skipped_entries;
+        assert!(model.read(0, 300).await);
+        assert_eq!(lsm.statistics().skipped_entries - before, 1);
+    });
+}
+
+#[test]
 fn a_scan_keeps_the_rows_that_a_compaction_removes_while_it_is_open() {
     simulate(|env| async move {
         let mut model = Model::new(&env, 1, ROWS).await;

@@ -454,7 +454,6 @@ impl Scan {
         overlay.has_passed_newer = overlay.has_passed_newer() || self.cursor.has_passed_newer();
         overlay.deletes = None;
         self.reopen(self.transactions.tree_view(&self.view));
-        self.open_joiner();
     }
 
     /// Goes on behind what was passed, with a new cursor.
@@ -467,6 +466,7 @@ impl Scan {
             let (range, is_page) = ((low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec)), self.cursor.is_page());
             self.cursor = self.transactions.0.lsm.cursor_for((view, self.view.is_repeated), range, self.direction);
             self.cursor.set_page(is_page);
+            self.open_joiner();
             self.at = At::Behind;
         }
         self.advance_overlay();

@@ -104,11 +104,6 @@ impl WriteMark {
         WriteMark { state: trace.state(), last_write: trace.last_write(), position: active.end() }
     }
 
-    /// Whether the tree still has the same memtables and SSTables.
-    pub fn has_same_sources(&self, lsm: &Lsm) -> bool {
-        lsm.engine().cleanup.gaps.trace.state() == self.state
-    }
-
     /// Shows `each` the later keys of a storage, and maybe those of others. False if they are not known, or more than `most`.
     pub fn replay(&self, lsm: &Lsm, storage: StorageId, most: usize, mut each: impl FnMut(&[u8])) -> bool {
         let (trace, active) = (&lsm.engine().cleanup.gaps.trace, &lsm.engine().current().active);
