@@ -33,7 +33,7 @@ use crate::{
     },
     cluster::proto::PendingLoad,
     error::Error,
-    storage::lsm::{Bulk, BulkRow, Look, Newest, Resolution, Sstable, View},
+    storage::lsm::{Bulk, BulkRow, Look, Newest, Sstable, View},
 };
 use bytes::Bytes;
 use std::{cell::Cell, ops::RangeInclusive, rc::Rc};
@@ -535,9 +535,9 @@ impl Transactions {
         open.spilled.push((statement, at));
         // When the feature for SSTables is enabled during a load, earlier packs may have been spilled after the version was drawn.
         open.spilled.sort_unstable();
+        self.0.retained.retention.provisional.borrow_mut().open(at, transaction);
         open.update_own(&self.0.lsm);
         open.spills += 1;
-        self.0.retained.retention.provisional.borrow_mut().set(at, Resolution::Open);
         if self.0.journal.is_replicated() {
             // Before the bulk is sealed, with an attachment that names its owner.
             self.0.retained.open.borrow_mut().insert(at, transaction);

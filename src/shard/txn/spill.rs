@@ -159,7 +159,7 @@ impl Transactions {
     }
 
     fn apply_provisional(&self, transaction: TransactionId, at: Timestamp, changes: &Changes) -> Result<(), Failure> {
-        self.0.retained.retention.provisional.borrow_mut().set(at, Resolution::Open);
+        self.0.retained.retention.provisional.borrow_mut().open(at, transaction);
         self.0.retained.open.borrow_mut().insert(at, transaction);
         let end = {
             let mut record = self.0.record.borrow_mut();

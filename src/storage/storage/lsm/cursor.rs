@@ -17,6 +17,7 @@ mod gaps;
 mod index_gaps;
 mod layers;
 mod listing;
+mod loaded_keys;
 mod lookahead;
 mod margin;
 mod piles;

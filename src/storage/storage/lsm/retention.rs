@@ -10,12 +10,15 @@
 //! - Between a provisional version and its commit time no other transaction writes the same key, so ordering the versions
 //!   of a key by the timestamp they were written at and by commit time is the same.
 
-use crate::base::ids::{IndexId, StorageId};
+mod writers;
+
+use crate::base::ids::{IndexId, StorageId, TransactionId};
 use crate::base::key;
 use crate::base::time::Timestamp;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::{ops::RangeInclusive, rc::Rc};
+pub(super) use writers::{WriterSet, Writers};
 
 /// [`Provisional::decided_after`] knows so many of the last decisions.
 const DECISIONS_MAX: usize = 64;
@@ -39,18 +42,33 @@ pub enum Decided {
     Commit,
 }
 
+/// The commit or the rollback of some versions.
+#[derive(Clone, Debug)]
+struct Decision {
+    versions: RangeInclusive<Timestamp>,
+    writer: WriterSet,
+    committed: Option<Timestamp>,
+}
+
 /// Provisional versions by the timestamp they were written at. Nearly always empty.
 #[derive(Clone, Debug, Default)]
 pub struct Provisional {
     map: BTreeMap<Timestamp, Resolution>,
     /// Counts the commits and rollbacks.
     decisions: u64,
-    /// The oldest and the newest version of each of the last ones, with its commit time. The latest is the first.
-    decided: VecDeque<(Timestamp, Timestamp, Option<Timestamp>)>,
+    /// The last ones. The latest is the first.
+    decided: VecDeque<Decision>,
+    writers: Writers,
 }
 
 impl Provisional {
-    /// Registers a version, or tells what became of it.
+    /// Registers an open version. All versions that one reader takes for its own must have the same transaction.
+    pub fn open(&mut self, at: Timestamp, transaction: TransactionId) {
+        self.set(at, Resolution::Open);
+        self.writers.add(at, transaction);
+    }
+
+    /// Registers a version whose transaction is not known, or tells what became of one.
     pub fn set(&mut self, at: Timestamp, resolution: Resolution) {
         self.set_all(&[at], resolution);
     }
@@ -63,7 +81,8 @@ impl Provisional {
         {
             self.decided.truncate(DECISIONS_MAX - 1);
             let committed = if let Resolution::Committed(at) = resolution { Some(at) } else { None };
-            self.decided.push_front((*oldest, *newest, committed));
+            let writer = versions.iter().fold(WriterSet::default(), |all, at| all | self.writers.remove(*at));
+            self.decided.push_front(Decision { versions: *oldest..=*newest, writer, committed });
             self.decisions += 1;
         }
     }
@@ -74,20 +93,27 @@ impl Provisional {
         self.decisions
     }
 
-    /// What may have happened in the range after the decision of that number.
-    pub fn decided_after(&self, versions: RangeInclusive<Timestamp>, after: u64) -> Decided {
+    #[inline]
+    pub(super) fn writers(&self) -> &Writers {
+        &self.writers
+    }
+
+    /// What may have happened to the versions of some writers in the range, after the decision of that number.
+    pub(super) fn decided_after(&self, versions: RangeInclusive<Timestamp>, writers: WriterSet, after: u64) -> Decided {
         let later = (self.decisions - after) as usize;
         if later > self.decided.len() {
             return Decided::Commit;
         }
-        let within = self.decided.iter().take(later).filter(|it| it.0 <= *versions.end() && *versions.start() <= it.1);
-        within.map(|(.., at)| at.map_or(Decided::Rollback, |_| Decided::Commit)).max().unwrap_or(Decided::Nothing)
+        let overlaps = |it: &&Decision| it.versions.start() <= versions.end() && versions.start() <= it.versions.end();
+        let within = self.decided.iter().take(later).filter(overlaps).filter(|it| it.writer.may_overlap(writers));
+        within.map(|it| it.committed.map_or(Decided::Rollback, |_| Decided::Commit)).max().unwrap_or(Decided::Nothing)
     }
 
     /// Whether a decision after that of this number may be a commit that the snapshot sees.
     pub fn may_have_committed_by(&self, snapshot: Timestamp, after: u64) -> bool {
         let later = (self.decisions - after) as usize;
-        later > self.decided.len() || self.decided.iter().take(later).any(|it| it.2.is_some_and(|at| at <= snapshot))
+        later > self.decided.len()
+            || self.decided.iter().take(later).any(|it| it.committed.is_some_and(|at| at <= snapshot))
     }
 
     /// No provisional version is newer.
@@ -286,8 +312,9 @@ mod tests {
     fn a_decision_that_is_forgotten_may_be_the_commit_of_any_version() {
         use Decided::{Commit, Nothing, Rollback};
         let mut provisional = Provisional::default();
-        let decided =
-            |it: &Provisional, after| [4, 5, 7, 8].map(|at| it.decided_after(Timestamp(at)..=Timestamp(at), after));
+        let decided = |it: &Provisional, after| {
+            [4, 5, 7, 8].map(|at| it.decided_after(Timestamp(at)..=Timestamp(at), WriterSet::UNKNOWN, after))
+        };
         provisional.set_all(&[Timestamp(5), Timestamp(7)], Resolution::Open);
         assert_eq!(decided(&provisional, 0), [Nothing; 4]);
         provisional.set_all(&[Timestamp(7), Timestamp(5)], Resolution::Aborted);

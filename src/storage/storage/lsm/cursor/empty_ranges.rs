@@ -6,7 +6,7 @@
 //! out that gets a value or is rolled back.
 
 use super::gaps::index_of;
-use super::index_gaps::{Gap, Moment, Reader};
+use super::index_gaps::{Gap, Reader};
 use super::row_lists::RowList;
 use super::undecided::{Condition, Undecided};
 use super::{layers::KEPT_GAPS, spilled_keys::Decisions, trace::WriteMark};
@@ -207,7 +207,8 @@ impl Ranges {
     fn gaps(&self, reader: &Reader, writes: usize, provisional: &Provisional) -> impl Iterator<Item = Gap> {
         let seen = |version: &Timestamp| Undecided::of(*version, true, provisional);
         let unseen = self.readers.unseen.decision.map(|checked| Undecided::any(checked, provisional));
-        let versions = reader.own.first().map(|first| seen(first).with(reader.own.last().map(seen)).with(unseen));
+        let own = &reader.own.versions;
+        let versions = own.first().map(|first| seen(first).with(own.last().map(seen)).with(unseen));
         let condition = versions.map(|versions| Condition::new(versions, &reader.own));
         let entries = writes.div_ceil(self.ends.len().max(1)) as u64;
         self.ends.iter().filter(|(start, end)| head_of(start, 0) == head_of(end, 0)).filter_map(move |(start, end)| {
@@ -298,7 +299,7 @@ impl SpilledRanges {
                 let view = View { snapshot, own: own.clone() };
                 ranges.row_lists(&view, &provisional).for_each(|list| gaps.row_lists.replace(list));
             } else {
-                let reader = Reader { moment: Moment { snapshot, state: gaps.trace.state() }, own: own.clone() };
+                let reader = gaps.reader(snapshot, own);
                 gaps.add_found(ranges.gaps(&reader, writes, &provisional), std::iter::empty(), &reader);
             }
         }

@@ -4,9 +4,10 @@
 //!
 //! An index is named by the first eight bytes of its keys.
 
-use super::index_gaps::{Chain, Gap, IndexGaps, Reader};
-use super::layers::{BYTES_MAX, Layer, Layers};
-use super::undecided::{Undecided, holds, outlasts};
+use super::index_gaps::{Chain, Gap, IndexGaps, Moment, Reader};
+use super::layers::{BYTES_MAX, Layer, Layers, SPARED_GAPS};
+use super::loaded_keys::visit_small_indexes;
+use super::undecided::{Own, Undecided, holds, outlasts};
 use super::{
     piles::Piles, row_lists::RowLists, spilled_keys::SpilledKeys, trace::Trace, tracked_ranges::TrackedRanges,
 };
@@ -84,6 +85,12 @@ impl Gaps {
         Gaps { piles, row_lists, retention, spilled_keys: SpilledKeys::after(newest).into(), ..Gaps::default() }
     }
 
+    /// A reader of the tree's current state.
+    #[inline]
+    pub fn reader(&self, snapshot: Timestamp, own: &Rc<[Timestamp]>) -> Reader {
+        Reader { moment: Moment { snapshot, state: self.trace.state() }, own: Own::new(own.clone(), &self.retention) }
+    }
+
     /// Whether no index has gaps.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -120,15 +127,9 @@ impl Gaps {
         self.spilled_keys.borrow_mut().forget_decided(&self.retention.provisional.borrow());
     }
 
-    /// The next state gains versions that bypass the active memtable. They lie between the keys of `span`, and `touches`
-    /// tells whether any may lie between two other keys. `version` is their timestamp, if all have the same.
-    fn note_load(
-        &self,
-        span: Option<(&[u8], &[u8])>,
-        version: Option<Timestamp>,
-        touches: impl Fn(&[u8], &[u8]) -> bool,
-    ) {
-        self.trace.note_load(span);
+    /// The next state gains versions whose keys are not passed on one by one. `touches` tells whether any may lie between two keys.
+    /// `version` is their timestamp, if all have the same.
+    fn note_load(&self, version: Option<Timestamp>, touches: impl Fn(&[u8], &[u8]) -> bool) {
         let undecided = version.and_then(|version| self.undecided(version));
         self.layers.borrow_mut().all().for_each(|layer| layer.note_load(undecided, &touches));
         self.retain(|_| true);
@@ -169,8 +170,11 @@ impl Gaps {
     /// The rows of an ingested SSTable become readable.
     pub fn note_ingested(&self, table: &TableMeta) {
         let span = (table.smallest(), table.largest());
-        table.provisionals().iter().for_each(|version| self.spilled_keys.borrow_mut().note_span(*version, span));
-        self.note_load(Some(span), table.single_provisional(), |first, last| table.overlaps(first, last));
+        self.trace.note_load(Some(span));
+        for version in table.provisionals() {
+            self.spilled_keys.borrow_mut().note_indexes(*version, index_of(span.0)..=index_of(span.1));
+        }
+        self.note_load(table.single_provisional(), |first, last| table.overlaps(first, last));
     }
 
     /// A loaded memtable is installed.
@@ -178,9 +182,21 @@ impl Gaps {
         let [mut first, mut last] = [(); 2].map(|()| MemoryCursor::new(memtable.clone()));
         first.seek(&[], Timestamp::MAX);
         last.seek_before(None);
-        let span = first.entry().zip(last.entry()).map(|(first, last)| (first.key, last.key));
-        span.inspect(|span| self.spilled_keys.borrow_mut().note_bulk(memtable, *span));
-        self.note_load(span, memtable.bulk(), |first, last| memtable.touches(first, last));
+        self.trace.note_load(first.entry().zip(last.entry()).map(|(first, last)| (first.key, last.key)));
+        // Otherwise it has no entries, and stands for an ingested SSTable until its flush.
+        let Some(version) = memtable.bulk() else { return };
+        let (undecided, row_lists) = (self.note_batch(version), self.row_lists.wanting(version));
+        let large = visit_small_indexes(memtable, |key, is_put| {
+            self.note_write(key, &undecided);
+            row_lists.inspect(|lists| lists.note_write(key, version, is_put));
+        });
+        if !large.is_empty() {
+            large.iter().for_each(|index| self.spilled_keys.borrow_mut().note_indexes(version, *index..=*index));
+            self.note_load(Some(version), |first, last| {
+                let indexes = index_of(first)..=index_of(last);
+                large.iter().any(|index| indexes.contains(index)) && memtable.touches(first, last)
+            });
+        }
     }
 
     /// Extends a range over the adjacent gaps in which its ends lie.
@@ -210,7 +226,7 @@ impl Gaps {
 
     /// These are all provisional versions of one transaction now.
     pub fn note_own_versions(&self, own: &Rc<[Timestamp]>) {
-        self.layers.borrow_mut().note_own_versions(own);
+        self.layers.borrow_mut().note_own_versions(Own::new(own.clone(), &self.retention));
     }
 
     /// A batch with this timestamp is written. Returns what [`Gaps::note_write`] needs to know of it.
@@ -275,7 +291,7 @@ impl Gaps {
         self.conditions.update(|conditions| conditions + 1);
         if self.conditions.get() >= CONDITIONS_MAX {
             self.conditions.set(0);
-            self.layers.borrow_mut().all().for_each(Layer::join_undecided);
+            self.layers.borrow_mut().all().for_each(|layer| layer.join_undecided(SPARED_GAPS));
         }
     }
 
@@ -408,11 +424,11 @@ fn forget_unscanned(layer: &mut Layer) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::index_gaps::Moment, *};
+    use super::*;
     use crate::{base::ids::StorageId, storage::lsm::tests::row_key};
 
     fn has(gaps: &Gaps, key: &[u8], moment: Moment) -> bool {
-        gaps.follow(key, &Reader { moment, own: Rc::new([]) }, true, |_| ())
+        gaps.follow(key, &Reader { moment, own: Own::default() }, true, |_| ())
     }
 
     #[test]

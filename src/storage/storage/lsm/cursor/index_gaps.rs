@@ -3,10 +3,13 @@
 //! Invariant: in a gap, no key is live at `since` or has a later version, and its condition covers all undecided versions. So every write
 //! cuts its key out, or adds its version to the condition.
 
-use super::undecided::{Condition, Undecided, serves};
+use super::undecided::{Condition, Own, Undecided, serves};
 use crate::base::{key::successor, time::Timestamp};
-use crate::storage::lsm::{head::common_bytes, retention::Provisional};
-use std::{cmp::Ordering, ops::Range, rc::Rc};
+use crate::storage::lsm::{
+    head::common_bytes,
+    retention::{Provisional, WriterSet},
+};
+use std::{cmp::Ordering, ops::Range};
 
 /// Up to so many adjacent gaps stay apart. One joined gap would be too new for a reader that is a single delete behind.
 const CHAIN_MAX: usize = 12;
@@ -28,15 +31,14 @@ pub struct Moment {
 /// What decides whether a gap serves a cursor.
 pub struct Reader {
     pub moment: Moment,
-    /// See `View::own`.
-    pub own: Rc<[Timestamp]>,
+    pub own: Own,
 }
 
 impl Reader {
     /// Names its transaction, if that has spilled.
     #[inline]
     pub fn owner(&self) -> Option<Timestamp> {
-        self.own.first().copied()
+        self.own.versions.first().copied()
     }
 }
 
@@ -99,9 +101,9 @@ impl Gap {
 
     /// Its condition once it has this version too, if it then serves any reader. It keeps serving the layer's transaction, unless the
     /// version is among that transaction's `own`.
-    pub fn condition_with(&self, version: Undecided, own: &[Timestamp]) -> Option<Box<Condition>> {
+    pub fn condition_with(&self, version: Undecided, own: &Own) -> Option<Box<Condition>> {
         let known = self.condition.as_deref();
-        let shared = || Condition::new(version.with(known.map(|known| known.versions)), &[]);
+        let shared = || Condition::shared(version.with(known.map(|known| known.versions)));
         known.and_then(|known| known.with_unseen(version, own)).or_else(|| (!self.is_private()).then(shared))
     }
 
@@ -190,7 +192,7 @@ impl IndexGaps {
         &mut self,
         (at, key): (usize, &[u8]),
         version: Undecided,
-        own: &[Timestamp],
+        own: &Own,
         may_split: bool,
     ) -> bool {
         let gap = &mut self.gaps[at];
@@ -211,18 +213,32 @@ impl IndexGaps {
         true
     }
 
-    /// In each chain, joins the gaps with conditions and all between them; see [`Condition::joined`]. The newest stay apart.
-    pub fn join_undecided(&mut self, own: &[Timestamp]) {
+    /// The transactions with the fewest gaps, as far as they have no more than `most` in all.
+    fn smallest_writers(&self, mut most: usize) -> Vec<WriterSet> {
+        let sets = || self.gaps.iter().filter_map(|gap| Some(gap.condition.as_ref()?.versions.writers));
+        let writers = sets().fold(WriterSet::default(), |all, set| all | set).members();
+        let mut counts = Vec::from_iter(writers.map(|it| (it, sets().filter(|set| set.has_all(it)).count())));
+        counts.sort_by_key(|(_, gaps)| *gaps);
+        let fits = |(writer, gaps)| most.checked_sub(gaps).inspect(|rest| most = *rest).map(|_| writer);
+        counts.into_iter().map_while(fits).collect()
+    }
+
+    /// In each chain, joins the gaps with conditions and all between them; see [`Condition::joined`]. The newest stay apart. So do up to
+    /// `spared` of the transactions with the fewest, because those poll a short queue, and no joined gap would serve them.
+    pub fn join_undecided(&mut self, own: &Own, spared: usize) {
+        let smallest = self.smallest_writers(spared);
+        let is_spared = |condition: &Condition| smallest.iter().any(|it| condition.versions.writers.has_all(*it));
         let written = |gap: &Gap| gap.condition.as_ref().map(|condition| condition.versions.newest);
         let last_since = newest_but(CHAIN_MAX, self.gaps.iter().map(|gap| gap.since.snapshot));
         let last_written = newest_but(NEW_CONDITIONS_MAX, self.gaps.iter().filter_map(written));
         let mut first: Option<usize> = None;
         for gap in std::mem::take(&mut self.gaps) {
             let is_new = Some(gap.since.snapshot) > last_since || written(&gap) > last_written;
+            let stays_apart = is_new || gap.condition.as_deref().is_some_and(is_spared);
             self.gaps.push(gap);
             let last = self.gaps.len() - 1;
-            first = first.filter(|_| !is_new && self.is_adjacent(last));
-            let Some(condition) = self.gaps[last].condition.as_ref().filter(|_| !is_new) else { continue };
+            first = first.filter(|_| !stays_apart && self.is_adjacent(last));
+            let Some(condition) = self.gaps[last].condition.as_ref().filter(|_| !stays_apart) else { continue };
             match first.and_then(|first| Some((first, self.gaps[first].condition.as_ref()?.joined(condition, own)?))) {
                 Some((first, condition)) => {
                     self.gaps[first].condition = Some(condition);

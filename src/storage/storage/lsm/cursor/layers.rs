@@ -1,27 +1,27 @@
 //! Keeps the gaps that serve one transaction from taking the place of those that serve other readers, and bounds their memory.
 //!
 //! A key is in one gap of a layer at most. All readers use the shared layer, until one finds a gap whose condition depends on its own
-//! versions, or scans while it and another transaction have provisional versions. It then gets a layer with a copy of that index's gaps.
+//! versions. It then gets a layer with a copy of that index's gaps.
 //!
 //! Invariant: every layer gets every write. So any layer is right for any reader, and the choice only saves steps.
 
 use super::gaps::without_partition;
 use super::index_gaps::{Gap, IndexGaps, Reader};
 use super::spilled_keys::{Decisions, kept_by_rollback};
-use super::undecided::Undecided;
+use super::undecided::{Own, Undecided};
 use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::retention::{Provisional, Resolution};
-use std::{collections::BTreeMap, rc::Rc};
+use std::collections::BTreeMap;
 
 /// The memory of one layer.
 pub const BYTES_MAX: usize = 256 << 10;
 /// So many gaps stay beyond that, so that a short queue keeps its own however long its keys are.
 pub const KEPT_GAPS: usize = 128;
 /// Each layer costs every write into its indexes a search. Further transactions use the shared layer.
-const OWN_LAYERS_MAX: usize = 20;
-/// A transaction gets a layer before it needs one only while there are fewer, because it may never scan again.
-const EARLY_LAYERS_MAX: usize = 4;
+const OWN_LAYERS_MAX: usize = 16;
+/// While there is memory, so many gaps of each index are not joined; see [`IndexGaps::join_undecided`].
+pub const SPARED_GAPS: usize = 96;
 
 /// Gaps by the name of their index.
 #[derive(Default)]
@@ -30,7 +30,7 @@ pub struct Layer {
     /// At least their memory: it is only counted exactly when it passes the bound.
     pub bytes: usize,
     /// The provisional versions of its transaction. The shared layer has none.
-    pub own: Rc<[Timestamp]>,
+    pub own: Own,
 }
 
 impl Layer {
@@ -54,9 +54,11 @@ impl Layer {
         self.bytes += bytes;
         if self.bytes > BYTES_MAX {
             self.retain(|_| true);
-            if self.bytes > BYTES_MAX / 4 * 3 && self.gaps().any(|gap| gap.condition.is_some()) {
-                self.join_undecided();
-                self.retain(|_| true);
+            for spared in [SPARED_GAPS, 0] {
+                if self.bytes > BYTES_MAX / 4 * 3 && self.gaps().any(|gap| gap.condition.is_some()) {
+                    self.join_undecided(spared);
+                    self.retain(|_| true);
+                }
             }
             while self.bytes > BYTES_MAX / 4 * 3 && self.gaps().nth(KEPT_GAPS).is_some() {
                 self.evict();
@@ -95,20 +97,21 @@ impl Layer {
 
     /// If its transaction has rolled back to a savepoint, its gaps lose the keys of the undone versions, and serve it again.
     pub fn note_rollback(&mut self, decisions: &Decisions, provisional: &Provisional) {
-        let Some(kept) = kept_by_rollback(&self.own, provisional) else { return };
+        let Some(kept) = kept_by_rollback(&self.own.versions, provisional) else { return };
+        let (first_undone, kept) = (self.own.versions[kept], self.own.first(kept));
         decisions.undone().for_each(|key| self.cut_if(key, Gap::is_private, |_| ()));
         for (name, index) in &mut self.indexes {
             for condition in index.gaps.iter_mut().filter_map(|gap| gap.condition.as_mut()) {
-                if decisions.lists_undone(self.own[kept], without_partition(*name), condition.versions.checked) {
-                    condition.roll_back(&self.own, kept);
+                if decisions.lists_undone(first_undone, without_partition(*name), condition.versions.checked) {
+                    condition.roll_back(&self.own, &kept);
                 }
             }
         }
-        self.own = self.own[..kept].into();
+        self.own = kept;
     }
 
-    pub fn join_undecided(&mut self) {
-        self.indexes.values_mut().for_each(|index| index.join_undecided(&self.own));
+    pub fn join_undecided(&mut self, spared: usize) {
+        self.indexes.values_mut().for_each(|index| index.join_undecided(&self.own, spared));
     }
 
     /// Forgets the quarter that is worth least.
@@ -141,7 +144,7 @@ pub struct Layers {
     /// Each with its `Reader::owner`.
     own: Vec<(Timestamp, Layer)>,
     /// The provisional versions of each open transaction, by the first. A reader may see only some, so a new layer takes them from here.
-    transactions: BTreeMap<Timestamp, Rc<[Timestamp]>>,
+    transactions: BTreeMap<Timestamp, Own>,
 }
 
 impl Layers {
@@ -153,14 +156,6 @@ impl Layers {
     /// The gaps of an index for a reader with this owner.
     #[inline]
     pub fn of_reader(&mut self, name: u64, owner: Option<Timestamp>) -> Option<&mut IndexGaps> {
-        // The next spill of another transaction may extend a shared condition over the time of this one's versions.
-        if let Some(owner) = owner
-            && self.transactions.len() > 1
-            && self.transactions.contains_key(&owner)
-            && self.shared.indexes.contains_key(&name)
-        {
-            self.copy(name, owner, EARLY_LAYERS_MAX);
-        }
         let own = self.own.iter_mut().find(|(other, _)| Some(*other) == owner);
         own.and_then(|(_, layer)| layer.indexes.get_mut(&name)).or_else(|| self.shared.indexes.get_mut(&name))
     }
@@ -170,7 +165,7 @@ impl Layers {
         let (name, owner, mut is_kept) = (head_of(&gap.start, 0), reader.and_then(Reader::owner), false);
         if let Some(owner) = owner.filter(|_| gap.condition.as_ref().is_some_and(|condition| condition.has_own())) {
             self.forget_decided(provisional);
-            self.copy(name, owner, OWN_LAYERS_MAX);
+            self.copy(name, owner);
         }
         for (other, layer) in &mut self.own {
             if (gap.condition.is_none() || Some(*other) == owner) && layer.indexes.contains_key(&name) {
@@ -184,17 +179,17 @@ impl Layers {
     }
 
     /// These are all provisional versions of one transaction now.
-    pub fn note_own_versions(&mut self, own: &Rc<[Timestamp]>) {
-        let Some(&owner) = own.first() else { return };
-        self.transactions.insert(owner, own.clone());
+    pub fn note_own_versions(&mut self, own: Own) {
+        let Some(&owner) = own.versions.first() else { return };
         if let Some((_, layer)) = self.own.iter_mut().find(|(other, _)| *other == owner) {
             layer.own = own.clone();
         }
+        self.transactions.insert(owner, own);
     }
 
-    /// Gives a transaction its copy of an index's gaps, if it has none. It gets a new layer only among fewer than `layers_max`.
-    fn copy(&mut self, name: u64, owner: Timestamp, layers_max: usize) {
-        if self.own.len() < layers_max && self.own.iter().all(|(other, _)| *other != owner) {
+    /// Gives a transaction its copy of an index's gaps, if it has none.
+    fn copy(&mut self, name: u64, owner: Timestamp) {
+        if self.own.len() < OWN_LAYERS_MAX && self.own.iter().all(|(other, _)| *other != owner) {
             let own = self.transactions.get(&owner).cloned().unwrap_or_default();
             self.own.push((owner, Layer { own, ..Layer::default() }));
         }

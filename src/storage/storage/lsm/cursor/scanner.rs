@@ -67,7 +67,7 @@ impl Scanner {
         };
         let has_passed_newer =
             !snapshot.deleted.is_empty() && !snapshot.deleted.seen_in(&range, Timestamp::MAX).is_empty();
-        let mut survey = Survey::new(&view, &cleanup.gaps.trace, &snapshot.active, forward, spare);
+        let mut survey = Survey::new(&view, &cleanup.gaps, &snapshot.active, forward, spare);
         let mut progress = Progress { has_passed_newer, ..Progress::default() };
         let retention = engine.options.retention.clone();
         let listing = match is_repeated {

@@ -5,14 +5,11 @@
 
 use super::{gaps::index_of, layers::BYTES_MAX};
 use crate::base::time::Timestamp;
-use crate::storage::lsm::memtable::{MemoryCursor, Memtable};
 use crate::storage::lsm::retention::{Provisional, Resolution};
-use std::{collections::BTreeMap, ops::RangeInclusive, rc::Rc};
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 /// A version with more gives up the keys of its largest index. So many rows are no short queue.
 const VERSION_BYTES_MAX: usize = 32 << 10;
-/// A larger load lists only its indexes.
-const LOADED_KEYS_MAX: usize = 512;
 
 /// What one version, or several, have written.
 #[derive(Default)]
@@ -118,22 +115,9 @@ impl SpilledKeys {
         self.add(version, |written| written.add_key(key));
     }
 
-    /// The version has unknown keys from `first` to `last`.
-    pub fn note_span(&mut self, version: Timestamp, (first, last): (&[u8], &[u8])) {
-        self.add(version, |written| written.add_indexes(index_of(first)..=index_of(last)));
-    }
-
-    /// A loaded memtable is installed, whose keys lie in `span`.
-    pub fn note_bulk(&mut self, memtable: &Rc<Memtable>, span: (&[u8], &[u8])) {
-        if memtable.len() > LOADED_KEYS_MAX {
-            return memtable.provisionals().into_iter().for_each(|version| self.note_span(version, span));
-        }
-        let mut cursor = MemoryCursor::new(memtable.clone());
-        cursor.seek(&[], Timestamp::MAX);
-        while let Some(entry) = cursor.entry() {
-            self.note_key(entry.timestamp, entry.key);
-            cursor.advance();
-        }
+    /// The version has unknown keys in these indexes.
+    pub fn note_indexes(&mut self, version: Timestamp, indexes: RangeInclusive<u64>) {
+        self.add(version, |written| written.add_indexes(indexes));
     }
 
     /// Removes the decided versions, and returns what they have written.

@@ -224,17 +224,15 @@ pub struct Survey {
 
 impl Survey {
     #[inline]
-    pub fn new(view: &View, trace: &Trace, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
-        let moment = Moment { snapshot: view.snapshot, state: trace.state() };
-        let (reader, next_gap) = (Reader { moment, own: view.own.clone() }, NextGap::None);
+    pub fn new(view: &View, gaps: &Gaps, active: &Memtable, forward: bool, spare: Rc<Spare>) -> Survey {
         Survey {
-            reader,
-            opened: WriteMark::of(trace, active),
+            reader: gaps.reader(view.snapshot, &view.own),
+            opened: WriteMark::of(&gaps.trace, active),
             forward,
             is_in_run: false,
             is_at_origin: true,
             has_pile: false,
-            next_gap,
+            next_gap: NextGap::None,
             runs: None,
             spare,
         }

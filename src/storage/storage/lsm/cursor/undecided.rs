@@ -1,20 +1,43 @@
 //! Lets a gap have the versions of open transactions. Its keys are then dead only until one of these is committed, and only for the readers
 //! that see the same ones: a transaction sees its own inserts and deletes, and no other reader does.
 //!
-//! A transaction may have a version for each of its statements, so they are kept as a range of timestamps.
+//! A transaction may have a version for each of its statements, so they are kept as a range of timestamps and a set of transactions.
 
 use super::spilled_keys::Decisions;
 use crate::base::time::Timestamp;
-use crate::storage::lsm::retention::{Decided, Provisional, Resolution};
+use crate::storage::lsm::retention::{Decided, Provisional, Resolution, Retention, WriterSet};
+use std::rc::Rc;
 
 /// After a decision, a shared gap whose time begins with so many decided versions is rather found again.
 const VERSIONS_LOOKED_AT: usize = 1024;
+
+/// The provisional versions that a reader sees because its transaction has written them.
+#[derive(Clone, Default)]
+pub struct Own {
+    /// See `View::own`.
+    pub versions: Rc<[Timestamp]>,
+    writer: WriterSet,
+}
+
+impl Own {
+    #[inline]
+    pub fn new(versions: Rc<[Timestamp]>, retention: &Retention) -> Own {
+        let writer = versions.first().map(|first| retention.provisional.borrow().writers().of(*first));
+        Own { versions, writer: writer.unwrap_or_default() }
+    }
+
+    /// Those that are left after a rollback to a savepoint.
+    pub fn first(&self, kept: usize) -> Own {
+        Own { versions: self.versions[..kept].into(), writer: self.writer }
+    }
+}
 
 /// Provisional versions that were open when a scan passed them.
 #[derive(Clone, Copy)]
 pub struct Undecided {
     oldest: Timestamp,
     pub newest: Timestamp,
+    pub writers: WriterSet,
     /// The number of a decision up to which none was committed.
     pub checked: u64,
     /// Some are deletes of the reader's own transaction, and some are not.
@@ -25,21 +48,28 @@ pub struct Undecided {
 impl Undecided {
     /// The version must be open.
     pub fn of(version: Timestamp, is_seen: bool, provisional: &Provisional) -> Undecided {
-        let checked = provisional.last_decision();
-        Undecided { oldest: version, newest: version, checked, has_seen: is_seen, has_unseen: !is_seen }
+        let (writers, checked) = (provisional.writers().of(version), provisional.last_decision());
+        Undecided { oldest: version, newest: version, writers, checked, has_seen: is_seen, has_unseen: !is_seen }
     }
 
     /// Stands for all that a reader has not seen, of which none was committed up to the decision `checked`.
     pub fn any(checked: u64, provisional: &Provisional) -> Undecided {
         // A version that is no longer registered is decided, and its decision may be later than `checked`.
         let newest = if checked == provisional.last_decision() { provisional.newest() } else { Timestamp::MAX };
-        Undecided { oldest: Timestamp::MIN, newest, checked, has_seen: false, has_unseen: true }
+        Undecided {
+            oldest: Timestamp::MIN,
+            newest,
+            writers: WriterSet::UNKNOWN,
+            checked,
+            has_seen: false,
+            has_unseen: true,
+        }
     }
 
     /// Whether one of them that is not later than `last` may have been committed.
     pub fn may_have_commit_up_to(&self, last: Timestamp, provisional: &Provisional) -> bool {
         let versions = self.oldest..=self.newest.min(last);
-        !versions.is_empty() && provisional.decided_after(versions, self.checked) == Decided::Commit
+        !versions.is_empty() && provisional.decided_after(versions, self.writers, self.checked) == Decided::Commit
     }
 
     /// Adds these to others.
@@ -47,19 +77,21 @@ impl Undecided {
         others.map_or(self, |others| Undecided {
             oldest: self.oldest.min(others.oldest),
             newest: self.newest.max(others.newest),
+            writers: self.writers | others.writers,
             checked: self.checked.min(others.checked),
             has_seen: self.has_seen || others.has_seen,
             has_unseen: self.has_unseen || others.has_unseen,
         })
     }
 
-    /// Whether their range has that of the others.
+    /// Whether their range and their writers have those of the others.
     pub fn covers(&self, others: &Undecided) -> bool {
-        self.oldest <= others.oldest && others.newest <= self.newest
+        self.oldest <= others.oldest && others.newest <= self.newest && self.writers.has_all(others.writers)
     }
 
-    /// The count and the last of a reader's own versions in the range. These tell which ones it sees.
-    fn own(&self, own: &[Timestamp]) -> Option<(usize, Timestamp)> {
+    /// The count and the last of a reader's own versions in the range. These tell which ones it sees. `None` if it surely sees none.
+    fn own(&self, own: &Own) -> Option<(usize, Timestamp)> {
+        let own = &Some(own).filter(|own| own.writer.may_overlap(self.writers))?.versions;
         let within = &own[own.partition_point(|at| *at < self.oldest)..own.partition_point(|at| *at <= self.newest)];
         Some((within.len(), *within.last()?))
     }
@@ -69,14 +101,19 @@ impl Undecided {
 #[derive(Clone)]
 pub struct Condition {
     pub versions: Undecided,
-    /// Those of the reader that has found the gap. They may all lie outside it.
+    /// Those of the reader that has found the gap. If its transaction is not known, they may all lie outside it.
     own: Option<(usize, Timestamp)>,
 }
 
 impl Condition {
     /// `own` are the provisional versions of the reader that has found the gap.
-    pub fn new(versions: Undecided, own: &[Timestamp]) -> Box<Condition> {
+    pub fn new(versions: Undecided, own: &Own) -> Box<Condition> {
         Box::new(Condition { versions, own: versions.own(own) })
+    }
+
+    /// One for the readers that see none of the versions.
+    pub fn shared(versions: Undecided) -> Box<Condition> {
+        Box::new(Condition { versions, own: None })
     }
 
     /// Whether it admits the readers without provisional versions, and not just one transaction.
@@ -84,51 +121,59 @@ impl Condition {
         !self.versions.has_seen
     }
 
-    /// Whether the reader that has found the gap has versions within their time.
+    /// Whether the reader that has found the gap may have written some of them.
     pub fn has_own(&self) -> bool {
         self.own.is_some()
     }
 
     /// One that stands for both, if they have a reader in common: that with the versions `own`, or those without any.
-    pub fn joined(&self, other: &Condition, own: &[Timestamp]) -> Option<Box<Condition>> {
-        let own = [own, &[]].into_iter().find(|own| self.admits(own) && other.admits(own))?;
-        Some(Condition::new(self.versions.with(Some(other.versions)), own))
+    pub fn joined(&self, other: &Condition, own: &Own) -> Option<Box<Condition>> {
+        let versions = self.versions.with(Some(other.versions));
+        if self.admits(own) && other.admits(own) {
+            return Some(Condition::new(versions, own));
+        }
+        (!versions.has_seen).then(|| Condition::shared(versions))
     }
 
     /// One for the reader with the versions `own`, if this admits it, and the key has gained a version that is not among those.
-    pub fn with_unseen(&self, version: Undecided, own: &[Timestamp]) -> Option<Box<Condition>> {
+    pub fn with_unseen(&self, version: Undecided, own: &Own) -> Option<Box<Condition>> {
         (self.admits(own) && version.own(own).is_none()).then(|| Condition::new(version.with(Some(self.versions)), own))
     }
 
-    /// If it admits a reader with the versions `own`, it admits one with the first `kept` instead. The keys of the others must be cut out.
-    pub fn roll_back(&mut self, own: &[Timestamp], kept: usize) {
+    /// If it admits a reader with the versions `own`, it admits one with those `kept` instead. The keys of the others must be cut out.
+    pub fn roll_back(&mut self, own: &Own, kept: &Own) {
         if self.has_own() && self.admits(own) {
-            self.own = self.versions.own(&own[..kept]);
+            self.own = self.versions.own(kept);
             self.versions.has_seen &= self.own.is_some();
         }
     }
 
     /// Whether a reader with these provisional versions sees the same ones.
-    fn admits(&self, own: &[Timestamp]) -> bool {
+    fn admits(&self, own: &Own) -> bool {
         self.versions.own(own).map_or(self.is_shared(), |own| Some(own) == self.own)
     }
 
     /// Looks at the decisions since the last call. The keys of the commits of versions later than `cut_after` are cut out already.
     fn check(&mut self, provisional: &Provisional, cut_after: Timestamp) -> Verdict {
-        let Undecided { oldest, newest, checked, .. } = self.versions;
-        if provisional.decided_after(oldest..=newest, checked) != Decided::Nothing {
+        let Undecided { oldest, newest, writers, checked, .. } = self.versions;
+        // Otherwise a gap that outlasts many transactions would come to exclude all.
+        let open_writers = provisional.writers().still_open(writers);
+        if provisional.decided_after(oldest..=newest, writers, checked) != Decided::Nothing {
             let is_open = |version| provisional.get(version) == Some(Resolution::Open);
             let mut versions = provisional.within(oldest, newest);
             // A rollback changes nothing for the readers that did not see its versions, and takes a transaction's last ones first.
             let has_own_ended = || self.own.is_none_or(|(_, last)| !is_open(last));
             if self.versions.may_have_commit_up_to(cut_after, provisional) || !self.is_shared() && has_own_ended() {
                 return Verdict::Broken;
-            } else if self.is_shared() && !versions.by_ref().take(VERSIONS_LOOKED_AT).any(is_open) {
+            } else if self.is_shared()
+                && !open_writers.is_empty()
+                && !versions.by_ref().take(VERSIONS_LOOKED_AT).any(is_open)
+            {
                 return if versions.next().is_none() { Verdict::Needless } else { Verdict::Broken };
             }
         }
-        self.versions.checked = provisional.last_decision();
-        Verdict::Holds
+        (self.versions.writers, self.versions.checked) = (open_writers, provisional.last_decision());
+        if self.is_shared() && open_writers.is_empty() { Verdict::Needless } else { Verdict::Holds }
     }
 }
 
@@ -162,7 +207,7 @@ fn holds_if_cut(
 
 /// Whether it holds, and admits a reader with these provisional versions.
 #[inline]
-pub fn serves(condition: &mut Option<Box<Condition>>, own: &[Timestamp], provisional: &Provisional) -> bool {
+pub fn serves(condition: &mut Option<Box<Condition>>, own: &Own, provisional: &Provisional) -> bool {
     holds(condition, provisional) && condition.as_ref().is_none_or(|condition| condition.admits(own))
 }
 
@@ -183,13 +228,14 @@ mod tests {
     /// An earlier statement of the transaction does not see its deletes either.
     #[test]
     fn a_joined_or_extended_condition_gains_no_reader() {
-        let (provisional, own) = (Provisional::default(), [Timestamp(5), Timestamp(20)]);
+        let own = Own::new([Timestamp(5), Timestamp(20)].into(), &Retention::default());
+        let provisional = Provisional::default();
         let shared = Condition::new(Undecided::of(Timestamp(10), false, &provisional), &own);
         let private = Condition::new(Undecided::of(Timestamp(20), true, &provisional), &own);
         for joined in [shared.joined(&private, &own), private.joined(&shared, &own)] {
-            assert_eq!([2, 1, 0].map(|seen| joined.as_ref().unwrap().admits(&own[..seen])), [true, false, false]);
+            assert_eq!([2, 1, 0].map(|seen| joined.as_ref().unwrap().admits(&own.first(seen))), [true, false, false]);
         }
         let other = Undecided::of(Timestamp(30), false, &provisional);
-        assert_eq!([2, 1].map(|seen| private.with_unseen(other, &own[..seen]).is_some()), [true, false]);
+        assert_eq!([2, 1].map(|seen| private.with_unseen(other, &own.first(seen)).is_some()), [true, false]);
     }
 }

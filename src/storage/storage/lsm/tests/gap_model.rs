@@ -2,13 +2,15 @@
 
 use super::gaps::{DIRECTIONS, index_of};
 use super::{Random, bulk_of, open, row_key, simulated, tiny};
-use crate::base::time::Timestamp;
+use crate::base::{ids::TransactionId, time::Timestamp};
 use crate::env::Env;
 use crate::storage::log::LogPosition;
 use crate::storage::lsm::{Cursor, DeletedRange, Direction, Lsm, Options, Resolution, View};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, Range, RangeBounds};
 use std::{path::Path, rc::Rc, time::Duration};
+
+const TRANSACTIONS: u64 = 3;
 
 type Rows = BTreeMap<u64, Option<Vec<u8>>>;
 
@@ -22,8 +24,8 @@ struct Model {
     now: u64,
     /// The committed rows at the last few times.
     states: VecDeque<(u64, Rows)>,
-    /// The versions and the writes of two open transactions.
-    open: [Vec<(Timestamp, Rows)>; 2],
+    /// The versions and the writes of the open transactions.
+    open: [Vec<(Timestamp, Rows)>; TRANSACTIONS as usize],
     /// A scan of one of them, which records its runs later.
     abandoned: Option<Cursor>,
     /// Suspended scans, with the values that they still owe.
@@ -100,10 +102,14 @@ impl Model {
         }
     }
 
-    /// Registers the next version of a transaction. A follower's tree does not learn to which one it belongs.
+    /// Registers the next version of a transaction. The tree may lack its transaction, and a follower's gets no list of its versions.
     fn begin_version(&mut self, number: usize) -> Timestamp {
         let at = self.tick();
-        self.lsm.retention().provisional.borrow_mut().set(at, Resolution::Open);
+        let transaction = TransactionId(self.open[number].first().map_or(at, |(first, _)| *first).0);
+        match self.random.one_in(10) {
+            true => self.lsm.retention().provisional.borrow_mut().set(at, Resolution::Open),
+            false => self.lsm.retention().provisional.borrow_mut().open(at, transaction),
+        }
         if !self.random.one_in(4) {
             self.lsm.note_own_versions(&self.open[number].iter().map(|(at, _)| *at).chain([at]).collect());
         }
@@ -112,7 +118,7 @@ impl Model {
 
     /// A transaction ends, spills, loads in bulk or arrives as SSTables.
     async fn transact(&mut self, env: &Env) {
-        let number = self.random.below(2) as usize;
+        let number = self.random.below(TRANSACTIONS) as usize;
         if !self.open[number].is_empty() && self.random.one_in(2) {
             return self.decide(number);
         }
@@ -135,7 +141,7 @@ impl Model {
 
     /// A transaction writes some rows in so many statements that they get piles.
     fn spill_often(&mut self) {
-        let number = self.random.below(2) as usize;
+        let number = self.random.below(TRANSACTIONS) as usize;
         // Mostly the same ones, so that a pile lies on what an earlier transaction has left.
         let is_free = |row: &u64| self.locked(Some(number)).all(|locked| locked != *row);
         let mut rows = Rows::from_iter((8..11).filter(is_free).map(|row| (row, None)));
@@ -157,9 +163,9 @@ impl Model {
         self.repeated.clone().filter(|_| repeats).unwrap_or_else(|| (self.now, self.states[0].1.clone()))
     }
 
-    /// A scan of an open transaction, whose statement may have begun before its last writes. It must notice those of the other.
+    /// A scan of an open transaction, whose statement may have begun before its last writes. It must notice those of the others.
     async fn scan_in_transaction(&mut self) -> bool {
-        let (number, repeats) = (self.random.below(2) as usize, self.random.one_in(2));
+        let (number, repeats) = (self.random.below(TRANSACTIONS) as usize, self.random.one_in(2));
         let (at, rows) = self.snapshot(repeats);
         // A write to a row that has changed since the snapshot would have failed.
         let has_conflict = |row: &u64| self.last_commits.get(row) > Some(&at);

@@ -26,6 +26,7 @@ mod settle;
 mod spilled_keys;
 mod undecided;
 mod versions;
+mod writers;
 
 use super::manifest::edit::TableMeta;
 use super::table::properties::Properties;

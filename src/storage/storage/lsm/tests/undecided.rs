@@ -56,7 +56,7 @@ pub async fn scan_with(lsm: &Lsm, view: View, direction: Direction) -> (usize, u
 }
 
 /// A queue whose jobs with even numbers below 2,000 were deleted. One job is left behind them.
-async fn purged_queue(env: &Env) -> Lsm {
+pub async fn purged_queue(env: &Env) -> Lsm {
     let lsm = open(env, &Options::new("/lsm", 64 << 20)).await;
     for (rows, value, at) in [(1001, Some(&b"job"[..]), 2), (1000, None, 3)] {
         (0..rows).for_each(|row| write_rows(&lsm, 1, 2 * row..2 * row + 1, value, at));
@@ -177,7 +177,7 @@ fn a_lookahead_finds_the_gap_that_a_commit_has_ended() {
             let lsm = purged_queue(&env).await;
             scan_as(&lsm, &[], direction).await;
             env.sleep(Duration::from_millis(10)).await;
-            load(&env, &lsm, 1001..1002, 4, false).await;
+            load(&env, &lsm, 1001..1002, 4, true).await;
             register(&lsm, &[4], Resolution::Committed(Timestamp(4)));
             if notifies {
                 lsm.note_decisions();
@@ -229,28 +229,6 @@ fn no_lookahead_takes_its_gap_from_a_transaction_that_has_spilled() {
                 let (rows, steps, _) = scan_as(&lsm, reader, direction).await;
                 assert!(rows == 1 && steps <= 2, "{direction:?}, {own:?}, {reader:?}: {steps} steps");
             }
-            lsm.close().await.unwrap();
-        });
-    }
-}
-
-/// The poller has spilled elsewhere, and has needed no gap of its own so far.
-#[test]
-fn a_transaction_keeps_its_gaps_when_another_spills_before_and_after_it() {
-    for direction in DIRECTIONS {
-        simulated(|env| async move {
-            let lsm = purged_queue(&env).await;
-            assert_eq!(cost(&lsm, 4, direction).await, (1, 2000), "the control");
-            register(&lsm, &[11], Resolution::Open);
-            for (first, own) in [(1, &[10][..]), (3, &[10, 12])] {
-                lsm.note_own_versions(&own.iter().copied().map(Timestamp).collect());
-                spill(&lsm, (first..2000).step_by(4), Some(b"job"), own[own.len() - 1]);
-                for reader in [&[11][..], &[]] {
-                    let (rows, steps, _) = scan_as(&lsm, reader, direction).await;
-                    assert!(rows == 1 && steps <= 2, "{direction:?}, {own:?}, {reader:?}: {steps} steps");
-                }
-            }
-            assert_eq!(scan_as(&lsm, &[10, 12], direction).await.0, 1001);
             lsm.close().await.unwrap();
         });
     }
@@ -323,15 +301,15 @@ fn idle_transactions_leave_a_layer_for_one_that_needs_it() {
 
 /// The layers of a tree are bounded, and those of ended transactions make room.
 #[test]
-fn only_twenty_open_transactions_have_gaps_of_their_own() {
+fn only_sixteen_open_transactions_have_gaps_of_their_own() {
     simulated(|env| async move {
         let lsm = purged_queue(&env).await;
         [10, 90].into_iter().for_each(|version| spill(&lsm, (1..2000).step_by(2), Some(b"job"), version));
-        register(&lsm, &Vec::from_iter(11..33), Resolution::Open);
+        register(&lsm, &Vec::from_iter(11..29), Resolution::Open);
         for (first, expected) in [(11, 2), (13, 0)] {
             register(&lsm, &Vec::from_iter(11..first), Resolution::Aborted);
             let mut misses = 0;
-            for (round, own) in (0..2).flat_map(|round| (first..33).map(move |own| (round, own))) {
+            for (round, own) in (0..2).flat_map(|round| (first..29).map(move |own| (round, own))) {
                 misses += u32::from(scan_as(&lsm, &[own], Direction::Forward).await.1 > 100 && round == 1);
             }
             assert_eq!(misses, expected);
