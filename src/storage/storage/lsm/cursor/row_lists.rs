@@ -98,7 +98,7 @@ impl Tracked {
     }
 }
 
-/// See the module.
+/// The keys of all rows that one view has in a range.
 #[derive(Clone)]
 pub struct RowList {
     pub view: View,

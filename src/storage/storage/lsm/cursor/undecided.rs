@@ -126,13 +126,9 @@ impl Condition {
         self.own.is_some()
     }
 
-    /// One that stands for both, if they have a reader in common: that with the versions `own`, or those without any.
+    /// One that stands for both, if both admit the reader with the versions `own`. Any other join could cost that reader a gap.
     pub fn joined(&self, other: &Condition, own: &Own) -> Option<Box<Condition>> {
-        let versions = self.versions.with(Some(other.versions));
-        if self.admits(own) && other.admits(own) {
-            return Some(Condition::new(versions, own));
-        }
-        (!versions.has_seen).then(|| Condition::shared(versions))
+        (self.admits(own) && other.admits(own)).then(|| Condition::new(self.versions.with(Some(other.versions)), own))
     }
 
     /// One for the reader with the versions `own`, if this admits it, and the key has gained a version that is not among those.

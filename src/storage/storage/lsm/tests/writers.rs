@@ -92,22 +92,33 @@ fn a_commit_ends_only_the_gaps_that_its_transaction_has_written() {
     }
 }
 
-/// The other's many statements make the tree join the gaps around the poller's rows.
+/// The other's many statements make the tree join the gaps around the poller's rows. If it has taken many jobs, it has a layer, and
+/// too many gaps there to be spared.
 #[test]
 fn the_rows_of_a_transaction_with_few_stay_out_of_joined_gaps() {
-    for (jobs, direction) in [1, 40].into_iter().flat_map(|jobs| DIRECTIONS.map(|it| (jobs, it))) {
+    let cases = [(1, 0), (40, 0), (1, 120)].into_iter();
+    for ((jobs, taken), direction) in cases.flat_map(|case| DIRECTIONS.map(|it| (case, it))) {
         simulated(|env| async move {
             let (lsm, mut other) = (purged_queue(&env).await, Vec::new());
-            cost(&lsm, 4, direction).await;
-            open_all(&lsm, &[10]);
+            open_all(&lsm, &[9]);
+            for row in (0..taken).map(|job| 3000 + 10 * job) {
+                write_rows(&lsm, 1, row..row + 1, Some(b"job"), 4);
+                write_rows(&lsm, 1, row + 1..row + 2, Some(b"job"), 4);
+                spill(&lsm, row..row + 1, None, 9);
+            }
+            scan_at(&lsm, 4, &[9], direction).await;
+            open_all(&lsm, &[9, 10]);
             spill(&lsm, (0..jobs).map(|job| 1000 + 20 * job), Some(b"job"), 10);
             for number in 0..1000 {
                 other.push(11 + number);
                 open_all(&lsm, &other);
                 spill(&lsm, [2 * (number * 337 % 1000) + 1].into_iter(), Some(b"job"), 11 + number);
             }
-            let (rows, steps, _) = scan_at(&lsm, 4, &[10], direction).await;
-            assert!(rows as u64 == jobs + 1 && steps <= 2 * jobs + 4, "{jobs}, {direction:?}: {steps} steps");
+            let (rows, steps, _) = scan_at(&lsm, 4, &[9, 10], direction).await;
+            assert!(
+                rows as u64 == jobs + taken + 1 && steps <= 2 * (jobs + taken) + 4,
+                "{jobs}, {direction:?}: {steps} steps"
+            );
             lsm.close().await.unwrap();
         });
     }
