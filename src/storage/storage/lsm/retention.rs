@@ -109,6 +109,13 @@ impl Provisional {
         within.map(|it| it.committed.map_or(Decided::Rollback, |_| Decided::Commit)).max().unwrap_or(Decided::Nothing)
     }
 
+    /// The transactions of the decisions after that of this number.
+    pub(super) fn writers_decided_after(&self, after: u64) -> WriterSet {
+        let later = (self.decisions - after) as usize;
+        let forgotten = if later > self.decided.len() { WriterSet::UNKNOWN } else { WriterSet::default() };
+        self.decided.iter().take(later).fold(forgotten, |all, it| all | it.writer)
+    }
+
     /// Whether a decision after that of this number may be a commit that the snapshot sees.
     pub fn may_have_committed_by(&self, snapshot: Timestamp, after: u64) -> bool {
         let later = (self.decisions - after) as usize;

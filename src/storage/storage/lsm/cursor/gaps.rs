@@ -18,7 +18,7 @@ use crate::storage::lsm::memtable::{MemoryCursor, Memtable};
 use crate::storage::lsm::retention::{Gone, Resolution, Retention};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::{ops::RangeInclusive, rc::Rc};
 
 /// An index is crowded with so many gaps, or with so many bytes while half of the tree's memory is in use.
 const CROWDED_GAPS: usize = 768;
@@ -167,12 +167,16 @@ impl Gaps {
         });
     }
 
+    fn note_unlisted(&self, version: Timestamp, indexes: RangeInclusive<u64>) {
+        self.spilled_keys.borrow_mut().note_indexes(version, indexes, &self.retention.provisional.borrow());
+    }
+
     /// The rows of an ingested SSTable become readable.
     pub fn note_ingested(&self, table: &TableMeta) {
         let span = (table.smallest(), table.largest());
         self.trace.note_load(Some(span));
         for version in table.provisionals() {
-            self.spilled_keys.borrow_mut().note_indexes(*version, index_of(span.0)..=index_of(span.1));
+            self.note_unlisted(*version, index_of(span.0)..=index_of(span.1));
         }
         self.note_load(table.single_provisional(), |first, last| table.overlaps(first, last));
     }
@@ -191,7 +195,7 @@ impl Gaps {
             row_lists.inspect(|lists| lists.note_write(key, version, is_put));
         });
         if !large.is_empty() {
-            large.iter().for_each(|index| self.spilled_keys.borrow_mut().note_indexes(version, *index..=*index));
+            large.iter().for_each(|index| self.note_unlisted(version, *index..=*index));
             self.note_load(Some(version), |first, last| {
                 let indexes = index_of(first)..=index_of(last);
                 large.iter().any(|index| indexes.contains(index)) && memtable.touches(first, last)
@@ -242,7 +246,7 @@ impl Gaps {
         self.trace.note_write(key);
         self.empty_ranges.note_write(key, undecided);
         if let Some(version) = undecided {
-            self.spilled_keys.borrow_mut().note_key(version.newest, key);
+            self.spilled_keys.borrow_mut().note_key(version.newest, version.writers, key);
         }
         if self.may_have(key) {
             self.cut(key, undecided);

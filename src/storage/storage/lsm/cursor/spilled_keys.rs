@@ -1,15 +1,18 @@
 //! The keys of the provisional versions in a tree, so that a commit or a rollback changes only those keys in the gaps and other caches of
-//! scans. Without them it must end every gap whose condition overlaps its time, such as that of an idle transaction's many writes.
+//! scans. Without them it must end every gap that it may have written, such as one that was joined to an idle transaction's many writes.
 //!
-//! Invariant: each key of an open version after `floor` is listed under that version, or its index is.
+//! Invariant: each key of an open version after `floor` is listed under that version, or its index is, or its transaction's [`Evicted`]
+//! has the version and the index.
 
 use super::{gaps::index_of, layers::BYTES_MAX};
 use crate::base::time::Timestamp;
-use crate::storage::lsm::retention::{Provisional, Resolution};
+use crate::storage::lsm::retention::{Provisional, Resolution, WriterSet};
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 /// A version with more gives up the keys of its largest index. So many rows are no short queue.
 const VERSION_BYTES_MAX: usize = 32 << 10;
+/// More indexes of one [`Evicted`] become one range.
+const EVICTED_INDEXES_MAX: usize = 32;
 
 /// What one version, or several, have written.
 #[derive(Default)]
@@ -62,10 +65,40 @@ impl Written {
     }
 }
 
+/// The oldest versions of one transaction, whose keys are no longer listed.
+#[derive(Clone, Default)]
+struct Evicted {
+    newest: Timestamp,
+    indexes: Vec<RangeInclusive<u64>>,
+}
+
+impl Evicted {
+    fn has(&self, index: u64) -> bool {
+        self.indexes.iter().any(|indexes| indexes.contains(&index))
+    }
+
+    fn add(&mut self, version: Timestamp, written: Written) {
+        self.newest = self.newest.max(version);
+        for indexes in written.keys.iter().map(|key| index_of(key)..=index_of(key)).chain(written.indexes) {
+            let (first, last) = (*indexes.start(), *indexes.end());
+            if !self.indexes.iter().any(|known| known.contains(&first) && known.contains(&last)) {
+                self.indexes.push(indexes);
+            }
+            if self.indexes.len() > EVICTED_INDEXES_MAX {
+                let widen =
+                    |(first, last): (u64, u64), it: RangeInclusive<u64>| (first.min(*it.start()), last.max(*it.end()));
+                let (first, last) = self.indexes.drain(..).fold((first, last), widen);
+                self.indexes.push(first..=last);
+            }
+        }
+    }
+}
+
 /// The keys of one tree's provisional versions, by timestamp.
 #[derive(Default)]
 pub struct SpilledKeys {
-    versions: BTreeMap<Timestamp, Written>,
+    versions: BTreeMap<Timestamp, (WriterSet, Written)>,
+    evicted: BTreeMap<WriterSet, Evicted>,
     floor: Timestamp,
     bytes: usize,
     /// The number of the last decision whose keys were taken.
@@ -73,7 +106,7 @@ pub struct SpilledKeys {
 }
 
 /// An entry of `SpilledKeys::versions` without its keys. The nodes of a B-tree may be half empty.
-const VERSION_BYTES: usize = 2 * size_of::<(Timestamp, Written)>();
+const VERSION_BYTES: usize = 2 * size_of::<(Timestamp, WriterSet, Written)>();
 
 impl SpilledKeys {
     /// The tree was opened with versions up to `floor`.
@@ -81,50 +114,65 @@ impl SpilledKeys {
         SpilledKeys { floor, ..SpilledKeys::default() }
     }
 
-    fn add(&mut self, version: Timestamp, add: impl FnOnce(&mut Written)) {
+    fn add(&mut self, (version, writer): (Timestamp, WriterSet), add: impl FnOnce(&mut Written)) {
         if version <= self.floor {
             return;
         }
-        let written = self.versions.entry(version).or_insert_with(|| {
+        let (_, written) = self.versions.entry(version).or_insert_with(|| {
             self.bytes += VERSION_BYTES;
-            Written::default()
+            (writer, Written::default())
         });
         self.bytes -= written.bytes;
         add(written);
         self.bytes += written.bytes;
-        while self.bytes > BYTES_MAX {
-            self.forget_oldest();
+        if self.bytes > BYTES_MAX {
+            self.evict();
         }
     }
 
-    fn forget_oldest(&mut self) {
-        if let Some((version, written)) = self.versions.pop_first() {
-            (self.floor, self.bytes) = (self.floor.max(version), self.bytes - VERSION_BYTES - written.bytes);
+    /// Frees a quarter of the memory from the transactions that have the most. So a large one costs a small one no keys.
+    fn evict(&mut self) {
+        let (mut sums, mut share) = (BTreeMap::<WriterSet, usize>::new(), BYTES_MAX);
+        for (writer, written) in self.versions.values() {
+            *sums.entry(*writer).or_default() += VERSION_BYTES + written.bytes;
+        }
+        while sums.values().map(|sum| share.min(*sum)).sum::<usize>() > BYTES_MAX / 4 * 3 {
+            share = share / 8 * 7;
+        }
+        let exceeds = |_: &Timestamp, (writer, written): &mut (WriterSet, Written)| {
+            let sum = sums.get_mut(writer).filter(|sum| **sum > share);
+            sum.map(|sum| *sum -= VERSION_BYTES + written.bytes).is_some()
+        };
+        for (version, (writer, written)) in self.versions.extract_if(.., exceeds) {
+            self.bytes -= VERSION_BYTES + written.bytes;
+            self.evicted.entry(writer).or_default().add(version, written);
         }
     }
 
     /// Frees the oldest versions if they are decided. A follower's tree gets no notice of decisions, so it never takes them.
     pub fn forget_decided(&mut self, provisional: &Provisional) {
-        let is_decided = |version: &Timestamp| provisional.get(*version) != Some(Resolution::Open);
-        while self.versions.keys().next().is_some_and(is_decided) {
-            self.forget_oldest();
+        while let Some(oldest) = self.versions.first_entry()
+            && provisional.get(*oldest.key()) != Some(Resolution::Open)
+        {
+            let (version, (_, written)) = oldest.remove_entry();
+            (self.floor, self.bytes) = (self.floor.max(version), self.bytes - VERSION_BYTES - written.bytes);
         }
     }
 
-    pub fn note_key(&mut self, version: Timestamp, key: &[u8]) {
-        self.add(version, |written| written.add_key(key));
+    pub fn note_key(&mut self, version: Timestamp, writer: WriterSet, key: &[u8]) {
+        self.add((version, writer), |written| written.add_key(key));
     }
 
     /// The version has unknown keys in these indexes.
-    pub fn note_indexes(&mut self, version: Timestamp, indexes: RangeInclusive<u64>) {
-        self.add(version, |written| written.add_indexes(indexes));
+    pub fn note_indexes(&mut self, version: Timestamp, indexes: RangeInclusive<u64>, provisional: &Provisional) {
+        self.add((version, provisional.writers().of(version)), |written| written.add_indexes(indexes));
     }
 
     /// Removes the decided versions, and returns what they have written.
     pub fn take_decided(&mut self, provisional: &Provisional) -> Decisions {
         let (mut committed, mut undone) = (Written::default(), Written::default());
-        let is_decided = |version: &Timestamp, _: &mut Written| provisional.get(*version) != Some(Resolution::Open);
-        for (version, mut written) in self.versions.extract_if(.., is_decided) {
+        let is_decided = |version: &Timestamp, _: &mut _| provisional.get(*version) != Some(Resolution::Open);
+        for (version, (_, mut written)) in self.versions.extract_if(.., is_decided) {
             self.bytes -= VERSION_BYTES + written.bytes;
             let all = match provisional.get(version) {
                 Some(Resolution::Committed(_)) => &mut committed,
@@ -139,7 +187,12 @@ impl SpilledKeys {
             all.indexes.append(&mut written.indexes);
         }
         let after = std::mem::replace(&mut self.taken, provisional.last_decision());
-        Decisions { committed: committed.sorted(), undone: undone.sorted(), floor: self.floor, after }
+        let (writers, mut evicted) = (provisional.writers_decided_after(after), Vec::new());
+        self.evicted.retain(|writer, versions| {
+            evicted.extend(writer.may_overlap(writers).then(|| versions.clone()));
+            !provisional.writers().still_open(*writer).is_empty()
+        });
+        Decisions { committed: committed.sorted(), undone: undone.sorted(), evicted, floor: self.floor, after }
     }
 
     #[cfg(test)]
@@ -152,11 +205,18 @@ impl SpilledKeys {
 pub struct Decisions {
     committed: Written,
     undone: Written,
+    /// Those of the decided transactions.
+    evicted: Vec<Evicted>,
     floor: Timestamp,
     after: u64,
 }
 
 impl Decisions {
+    /// The newest version whose keys in this index the tree may have forgotten.
+    fn floor_of(&self, index: u64) -> Timestamp {
+        self.evicted.iter().filter(|it| it.has(index)).fold(self.floor, |floor, it| floor.max(it.newest))
+    }
+
     pub fn committed(&self) -> impl Iterator<Item = &[u8]> {
         self.committed.keys.iter().map(|key| &key[..])
     }
@@ -172,13 +232,13 @@ impl Decisions {
 
     /// In this index, [`Decisions::committed`] has the keys of all later versions that were committed after the decision `checked`.
     pub fn listed_after(&self, index: u64, checked: u64) -> Timestamp {
-        if checked >= self.after && self.committed.lists(index) { self.floor } else { Timestamp::MAX }
+        if checked >= self.after && self.committed.lists(index) { self.floor_of(index) } else { Timestamp::MAX }
     }
 
     /// Whether [`Decisions::undone`] has the keys in this index of all versions from `first` on that were rolled back after the
     /// decision `checked`.
     pub fn lists_undone(&self, first: Timestamp, index: u64, checked: u64) -> bool {
-        checked >= self.after && self.undone.lists(index) && first > self.floor
+        checked >= self.after && self.undone.lists(index) && first > self.floor_of(index)
     }
 }
 
@@ -198,7 +258,7 @@ mod tests {
     #[test]
     fn a_notice_lists_only_the_commits_since_the_last_one() {
         let (mut spilled, mut provisional, key) = (SpilledKeys::default(), Provisional::default(), row_key(1, 0));
-        spilled.note_key(Timestamp(5), &key);
+        spilled.note_key(Timestamp(5), WriterSet::UNKNOWN, &key);
         provisional.set(Timestamp(5), Resolution::Committed(Timestamp(6)));
         let [first, second] = [(); 2].map(|()| spilled.take_decided(&provisional));
         assert!(first.has_committed(&key) && !second.has_committed(&key) && spilled.bytes() == 0);

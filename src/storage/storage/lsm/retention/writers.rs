@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, ops::BitOr};
 const WRITERS_MAX: usize = u64::BITS as usize - 1;
 
 /// The transactions that may have written some versions. A bit may since have gone to a later transaction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriterSet(u64);
 
 impl WriterSet {

@@ -92,6 +92,28 @@ fn a_commit_ends_only_the_gaps_that_its_transaction_has_written() {
     }
 }
 
+/// Both transactions have written the gap. The large one has more keys in other tables than the tree lists.
+#[test]
+fn a_transaction_with_too_many_keys_costs_no_other_its_own() {
+    let cases = [("small", 1, 1), ("large", 1, 1), ("large", 1, 0), ("large", 100, 1), ("large", 100, 0)];
+    for (committed, tables, jobs) in cases {
+        simulated(|env| async move {
+            let (lsm, large) = (purged_queue(&env).await, Vec::from_iter(11..2000));
+            [&[10][..], &large].into_iter().for_each(|own| open_all(&lsm, own));
+            spill(&lsm, 1001..1002, Some(b"job"), 10);
+            spill(&lsm, 1003..1003 + jobs, Some(b"job"), 11);
+            large.iter().for_each(|at| write_rows(&lsm, 2 + (at % tables) as u32, *at..at + 3, None, *at));
+            spill(&lsm, (5..2000).step_by(20), Some(b"job"), 1999);
+            assert!(scan_at(&lsm, 4, &[], Direction::Forward).await.1 > 2000, "the control");
+            decide(&lsm, if committed == "small" { &[10] } else { &large }, Resolution::Committed(Timestamp(2000)));
+            let (rows, steps, _) = scan_at(&lsm, 2000, &[], Direction::Forward).await;
+            let expected = if committed == "small" { (2, false) } else { (101 + jobs, jobs > 0) };
+            assert_eq!((rows as u64, steps > 200), expected, "{committed}, {tables}, {jobs}: {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
 /// The other's many statements make the tree join the gaps around the poller's rows. If it has taken many jobs, it has a layer, and
 /// too many gaps there to be spared.
 #[test]
