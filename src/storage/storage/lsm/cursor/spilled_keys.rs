@@ -252,7 +252,7 @@ pub fn kept_by_rollback(own: &[Timestamp], provisional: &Provisional) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::lsm::tests::row_key;
+    use crate::{base::ids::TransactionId, storage::lsm::tests::row_key};
 
     /// A scan that was open during a commit may record its condition after the notice.
     #[test]
@@ -266,5 +266,27 @@ mod tests {
             [(&first, 0), (&second, 0), (&second, 1)].map(|(it, checked)| it.listed_after(index_of(&key), checked));
         assert_eq!(listed, [Timestamp::MIN, Timestamp::MAX, Timestamp::MIN]);
         assert_eq!([0, 1].map(|checked| second.lists_undone(Timestamp(7), index_of(&key), checked)), [false, true]);
+    }
+
+    /// A rollback to a savepoint comes first. A follower may also miss more decisions than the tree remembers.
+    #[test]
+    fn a_commit_has_the_indexes_of_its_evicted_versions() {
+        for missed in [0, 100] {
+            let (mut spilled, mut provisional) = (SpilledKeys::default(), Provisional::default());
+            let [loaded, listed, other] = [1, 2, 3].map(|table| index_of(&row_key(table, 0)));
+            let versions = Vec::from_iter((10..3000).map(Timestamp));
+            versions.iter().for_each(|version| provisional.open(*version, TransactionId(1)));
+            spilled.note_indexes(versions[0], loaded..=loaded, &provisional);
+            versions.iter().for_each(|at| spilled.note_key(*at, provisional.writers().of(*at), &row_key(2, at.0)));
+            let others = Vec::from_iter((5000..5000 + missed).map(Timestamp));
+            others.iter().for_each(|version| provisional.open(*version, TransactionId(2)));
+            provisional.set_all(&versions[2900..], Resolution::Aborted);
+            spilled.take_decided(&provisional);
+            provisional.set_all(&versions[..2900], Resolution::Committed(Timestamp(4000)));
+            others.iter().for_each(|version| provisional.set(*version, Resolution::Aborted));
+            let decisions = spilled.take_decided(&provisional);
+            let lacks_keys = [loaded, listed, other].map(|index| decisions.listed_after(index, 1) >= versions[0]);
+            assert_eq!((lacks_keys, spilled.evicted.len()), ([true, true, false], 0));
+        }
     }
 }

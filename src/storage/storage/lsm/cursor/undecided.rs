@@ -220,6 +220,7 @@ enum Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::ids::TransactionId;
 
     /// An earlier statement of the transaction does not see its deletes either.
     #[test]
@@ -233,5 +234,19 @@ mod tests {
         }
         let other = Undecided::of(Timestamp(30), false, &provisional);
         assert_eq!([2, 1].map(|seen| private.with_unseen(other, &own.first(seen)).is_some()), [true, false]);
+    }
+
+    #[test]
+    fn a_range_stands_only_for_the_versions_of_its_writers() {
+        let mut provisional = Provisional::default();
+        [(10, 1), (11, 2), (12, 1)].into_iter().for_each(|(at, id)| provisional.open(Timestamp(at), TransactionId(id)));
+        let [first, other, last] = [10, 11, 12].map(|at| Undecided::of(Timestamp(at), false, &provisional));
+        let (both, any) = (first.with(Some(last)), Undecided::any(0, &provisional));
+        assert!(both.covers(&last) && !both.covers(&other));
+        provisional.set(Timestamp(11), Resolution::Committed(Timestamp(13)));
+        assert_eq!(
+            [both, other, any].map(|it| it.may_have_commit_up_to(Timestamp::MAX, &provisional)),
+            [false, true, true]
+        );
     }
 }
