@@ -1,5 +1,7 @@
 //! Polls of a short queue step over few dead entries, whatever was deleted before.
 
+mod writers;
+
 use super::{
     Adjust, Limits, Plan,
     backup_tests::{finish_export, restore},

@@ -19,9 +19,11 @@ pub const BYTES_MAX: usize = 256 << 10;
 /// So many gaps stay beyond that, so that a short queue keeps its own however long its keys are.
 pub const KEPT_GAPS: usize = 128;
 /// Each layer costs every write into its indexes a search. Further transactions use the shared layer.
-const OWN_LAYERS_MAX: usize = 16;
+const OWN_LAYERS_MAX: usize = 20;
 /// While there is memory, so many gaps of each index are not joined; see [`IndexGaps::join_undecided`].
 pub const SPARED_GAPS: usize = 96;
+/// So many are not joined beyond it either. They fit into `KEPT_GAPS` with the gaps between them.
+const SPARED_GAPS_MIN: usize = 32;
 
 /// Gaps by the name of their index.
 #[derive(Default)]
@@ -54,7 +56,7 @@ impl Layer {
         self.bytes += bytes;
         if self.bytes > BYTES_MAX {
             self.retain(|_| true);
-            for spared in [SPARED_GAPS, 0] {
+            for spared in [SPARED_GAPS, SPARED_GAPS_MIN] {
                 if self.bytes > BYTES_MAX / 4 * 3 && self.gaps().any(|gap| gap.condition.is_some()) {
                     self.join_undecided(spared);
                     self.retain(|_| true);

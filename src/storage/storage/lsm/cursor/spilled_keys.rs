@@ -65,32 +65,18 @@ impl Written {
     }
 }
 
-/// The oldest versions of one transaction, whose keys are no longer listed.
+/// The indexes in which one transaction's keys were evicted, each with the newest version that has lost some.
 #[derive(Clone, Default)]
-struct Evicted {
-    newest: Timestamp,
-    indexes: Vec<RangeInclusive<u64>>,
-}
+struct Evicted(Vec<(RangeInclusive<u64>, Timestamp)>);
 
 impl Evicted {
-    fn has(&self, index: u64) -> bool {
-        self.indexes.iter().any(|indexes| indexes.contains(&index))
-    }
-
-    fn add(&mut self, version: Timestamp, written: Written) {
-        self.newest = self.newest.max(version);
-        for indexes in written.keys.iter().map(|key| index_of(key)..=index_of(key)).chain(written.indexes) {
-            let (first, last) = (*indexes.start(), *indexes.end());
-            if !self.indexes.iter().any(|known| known.contains(&first) && known.contains(&last)) {
-                self.indexes.push(indexes);
-            }
-            if self.indexes.len() > EVICTED_INDEXES_MAX {
-                let widen =
-                    |(first, last): (u64, u64), it: RangeInclusive<u64>| (first.min(*it.start()), last.max(*it.end()));
-                let (first, last) = self.indexes.drain(..).fold((first, last), widen);
-                self.indexes.push(first..=last);
-            }
+    fn add(&mut self, indexes: RangeInclusive<u64>, version: Timestamp) {
+        let (mut first, mut last, mut newest) = (*indexes.start(), *indexes.end(), version);
+        let is_full = self.0.len() == EVICTED_INDEXES_MAX && self.0.iter().all(|(known, _)| *known != indexes);
+        for (known, at) in self.0.extract_if(.., |(known, _)| is_full || *known == indexes) {
+            (first, last, newest) = (first.min(*known.start()), last.max(*known.end()), newest.max(at));
         }
+        self.0.push((first..=last, newest));
     }
 }
 
@@ -126,27 +112,39 @@ impl SpilledKeys {
         add(written);
         self.bytes += written.bytes;
         if self.bytes > BYTES_MAX {
-            self.evict();
+            while self.bytes > BYTES_MAX / 4 * 3 {
+                self.evict();
+            }
         }
     }
 
-    /// Frees a quarter of the memory from the transactions that have the most. So a large one costs a small one no keys.
+    /// Evicts the oldest keys of the indexes in which a transaction has the most. So its keys in a short queue stay, whatever it and
+    /// others write elsewhere.
     fn evict(&mut self) {
-        let (mut sums, mut share) = (BTreeMap::<WriterSet, usize>::new(), BYTES_MAX);
-        for (writer, written) in self.versions.values() {
-            *sums.entry(*writer).or_default() += VERSION_BYTES + written.bytes;
+        // The entry of a version goes with its last key.
+        let cost = |key: &[u8], keys: usize| key_bytes(key) + VERSION_BYTES.div_ceil(keys);
+        let (mut sums, mut share) = (BTreeMap::<(WriterSet, u64), usize>::new(), BYTES_MAX);
+        for (writer, Written { keys, .. }) in self.versions.values() {
+            keys.iter().for_each(|key| *sums.entry((*writer, index_of(key))).or_default() += cost(key, keys.len()));
         }
-        while sums.values().map(|sum| share.min(*sum)).sum::<usize>() > BYTES_MAX / 4 * 3 {
+        while sums.values().map(|sum| share.min(*sum)).sum::<usize>() > BYTES_MAX / 8 * 5 {
             share = share / 8 * 7;
         }
-        let exceeds = |_: &Timestamp, (writer, written): &mut (WriterSet, Written)| {
-            let sum = sums.get_mut(writer).filter(|sum| **sum > share);
-            sum.map(|sum| *sum -= VERSION_BYTES + written.bytes).is_some()
-        };
-        for (version, (writer, written)) in self.versions.extract_if(.., exceeds) {
-            self.bytes -= VERSION_BYTES + written.bytes;
-            self.evicted.entry(writer).or_default().add(version, written);
-        }
+        self.versions.retain(|version, (writer, written)| {
+            let (keys, mut lost) = (written.keys.len(), std::mem::take(&mut written.indexes));
+            written.keys.retain(|key| {
+                let index = index_of(key);
+                let Some(sum) = sums.get_mut(&(*writer, index)).filter(|sum| **sum > share) else { return true };
+                *sum -= cost(key, keys);
+                lost.push(index..=index);
+                false
+            });
+            lost.into_iter().for_each(|indexes| self.evicted.entry(*writer).or_default().add(indexes, *version));
+            written.keys.shrink_to_fit();
+            written.bytes = written.keys.iter().map(|key| key_bytes(key)).sum();
+            !written.keys.is_empty()
+        });
+        self.bytes = self.versions.values().map(|(_, written)| VERSION_BYTES + written.bytes).sum();
     }
 
     /// Frees the oldest versions if they are decided. A follower's tree gets no notice of decisions, so it never takes them.
@@ -214,7 +212,8 @@ pub struct Decisions {
 impl Decisions {
     /// The newest version whose keys in this index the tree may have forgotten.
     fn floor_of(&self, index: u64) -> Timestamp {
-        self.evicted.iter().filter(|it| it.has(index)).fold(self.floor, |floor, it| floor.max(it.newest))
+        let evicted = self.evicted.iter().flat_map(|it| &it.0).filter(|(indexes, _)| indexes.contains(&index));
+        evicted.fold(self.floor, |floor, (_, newest)| floor.max(*newest))
     }
 
     pub fn committed(&self) -> impl Iterator<Item = &[u8]> {
@@ -266,6 +265,16 @@ mod tests {
             [(&first, 0), (&second, 0), (&second, 1)].map(|(it, checked)| it.listed_after(index_of(&key), checked));
         assert_eq!(listed, [Timestamp::MIN, Timestamp::MAX, Timestamp::MIN]);
         assert_eq!([0, 1].map(|checked| second.lists_undone(Timestamp(7), index_of(&key), checked)), [false, true]);
+    }
+
+    #[test]
+    fn many_evicted_indexes_become_one_range_with_their_newest_version() {
+        let mut evicted = Evicted::default();
+        let indexes = (0..EVICTED_INDEXES_MAX as u64).map(|number| 10 + 2 * number);
+        indexes.clone().chain(indexes).for_each(|index| evicted.add(index..=index, Timestamp(1000 - index)));
+        assert_eq!((evicted.0.len(), &evicted.0[1]), (EVICTED_INDEXES_MAX, &(12..=12, Timestamp(988))));
+        evicted.add(5..=6, Timestamp(7));
+        assert_eq!(evicted.0, [(5..=72, Timestamp(990))]);
     }
 
     /// A rollback to a savepoint comes first. A follower may also miss more decisions than the tree remembers.

@@ -301,15 +301,15 @@ fn idle_transactions_leave_a_layer_for_one_that_needs_it() {
 
 /// The layers of a tree are bounded, and those of ended transactions make room.
 #[test]
-fn only_sixteen_open_transactions_have_gaps_of_their_own() {
+fn only_twenty_open_transactions_have_gaps_of_their_own() {
     simulated(|env| async move {
         let lsm = purged_queue(&env).await;
         [10, 90].into_iter().for_each(|version| spill(&lsm, (1..2000).step_by(2), Some(b"job"), version));
-        register(&lsm, &Vec::from_iter(11..29), Resolution::Open);
+        register(&lsm, &Vec::from_iter(11..33), Resolution::Open);
         for (first, expected) in [(11, 2), (13, 0)] {
             register(&lsm, &Vec::from_iter(11..first), Resolution::Aborted);
             let mut misses = 0;
-            for (round, own) in (0..2).flat_map(|round| (first..29).map(move |own| (round, own))) {
+            for (round, own) in (0..2).flat_map(|round| (first..33).map(move |own| (round, own))) {
                 misses += u32::from(scan_as(&lsm, &[own], Direction::Forward).await.1 > 100 && round == 1);
             }
             assert_eq!(misses, expected);

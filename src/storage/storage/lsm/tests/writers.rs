@@ -4,6 +4,7 @@ use super::gaps::{DIRECTIONS, cost};
 use super::undecided::{load, purged_queue, register, scan_at, spill};
 use super::{bulk_of, row_key, simulated, write_rows};
 use crate::base::{ids::TransactionId, time::Timestamp};
+use crate::storage::log::LogPosition;
 use crate::storage::lsm::{Direction, Lsm, Resolution, View};
 use std::ops::Bound;
 
@@ -92,23 +93,25 @@ fn a_commit_ends_only_the_gaps_that_its_transaction_has_written() {
     }
 }
 
-/// Both transactions have written the gap. The large one has more keys in other tables than the tree lists.
+/// Both transactions have written the gap. The large one has more keys than the tree lists, in other tables or behind the gap.
 #[test]
-fn a_transaction_with_too_many_keys_costs_no_other_its_own() {
-    let cases = [("small", 1, 1), ("large", 1, 1), ("large", 1, 0), ("large", 100, 1), ("large", 100, 0)];
-    for (committed, tables, jobs) in cases {
+fn only_the_indexes_in_which_a_transaction_has_many_keys_lose_them() {
+    let cases = [2..3, 2..12, 1..2].into_iter().flat_map(|tables| [("small", tables.clone()), ("large", tables)]);
+    for (committed, tables) in cases {
         simulated(|env| async move {
             let (lsm, large) = (purged_queue(&env).await, Vec::from_iter(11..2000));
             [&[10][..], &large].into_iter().for_each(|own| open_all(&lsm, own));
             spill(&lsm, 1001..1002, Some(b"job"), 10);
-            spill(&lsm, 1003..1003 + jobs, Some(b"job"), 11);
-            large.iter().for_each(|at| write_rows(&lsm, 2 + (at % tables) as u32, *at..at + 3, None, *at));
+            spill(&lsm, 1003..1004, Some(b"job"), 11);
+            for (at, table) in large.iter().zip(tables.clone().cycle()) {
+                write_rows(&lsm, table, (1 << 41) + at..(1 << 41) + at + 3, None, *at);
+            }
             spill(&lsm, (5..2000).step_by(20), Some(b"job"), 1999);
             assert!(scan_at(&lsm, 4, &[], Direction::Forward).await.1 > 2000, "the control");
             decide(&lsm, if committed == "small" { &[10] } else { &large }, Resolution::Committed(Timestamp(2000)));
             let (rows, steps, _) = scan_at(&lsm, 2000, &[], Direction::Forward).await;
-            let expected = if committed == "small" { (2, false) } else { (101 + jobs, jobs > 0) };
-            assert_eq!((rows as u64, steps > 200), expected, "{committed}, {tables}, {jobs}: {steps} steps");
+            let expected = if committed == "small" { (2, false) } else { (102, tables.start == 1) };
+            assert_eq!((rows, steps > 200), expected, "{committed}, {tables:?}: {steps} steps");
             lsm.close().await.unwrap();
         });
     }
@@ -144,6 +147,29 @@ fn the_rows_of_a_transaction_with_few_stay_out_of_joined_gaps() {
             lsm.close().await.unwrap();
         });
     }
+}
+
+/// The keys are so long that the tree joins the gaps for lack of memory.
+#[test]
+fn a_few_rows_with_long_keys_stay_out_of_joined_gaps() {
+    simulated(|env| async move {
+        let (lsm, mut other) = (purged_queue(&env).await, Vec::new());
+        let write = |row: u64, at: u64| {
+            let key = [row_key(1, row), at.to_be_bytes().repeat(200)].concat();
+            lsm.apply([(&key[..], Some(&b"job"[..]))], Timestamp(at), LogPosition(at));
+        };
+        cost(&lsm, 4, Direction::Forward).await;
+        open_all(&lsm, &[10]);
+        [500, 1000, 1500].into_iter().for_each(|row| write(row, 10));
+        for at in 11..23 {
+            other.push(at);
+            open_all(&lsm, &other);
+            (at..2000).step_by(67).for_each(|row| write(row, at));
+            let (rows, steps, _) = scan_at(&lsm, 4, &[10], Direction::Forward).await;
+            assert!(rows == 4 && steps <= 10, "{at}: {steps} steps");
+        }
+        lsm.close().await.unwrap();
+    });
 }
 
 /// It has deleted the jobs, or has a row list because of newer commits. The load also has many rows of the tables around the queue.
