@@ -22,7 +22,7 @@ pub const KEPT_GAPS: usize = 128;
 const OWN_LAYERS_MAX: usize = 20;
 /// While there is memory, so many gaps of each index are not joined; see [`IndexGaps::join_undecided`].
 pub const SPARED_GAPS: usize = 96;
-/// So many are not joined beyond it either. They fit into `KEPT_GAPS` with the gaps between them.
+/// So many are not joined when memory is short either. Such a join would cost a transaction its gaps before each poll.
 const SPARED_GAPS_MIN: usize = 32;
 
 /// Gaps by the name of their index.

@@ -80,6 +80,15 @@ impl Evicted {
     }
 }
 
+/// About the most that each may keep, so that all fit into the budget.
+fn fair_share(sizes: impl Iterator<Item = usize> + Clone, budget: usize) -> usize {
+    let mut share = budget;
+    while sizes.clone().map(|size| size.min(share)).sum::<usize>() > budget {
+        share = share / 8 * 7;
+    }
+    share
+}
+
 /// The keys of one tree's provisional versions, by timestamp.
 #[derive(Default)]
 pub struct SpilledKeys {
@@ -118,23 +127,27 @@ impl SpilledKeys {
         }
     }
 
-    /// Evicts the oldest keys of the indexes in which a transaction has the most. So its keys in a short queue stay, whatever it and
-    /// others write elsewhere.
+    /// Transactions get equal shares of the memory, and so do the indexes of each. The oldest keys beyond a share are evicted.
     fn evict(&mut self) {
         // The entry of a version goes with its last key.
         let cost = |key: &[u8], keys: usize| key_bytes(key) + VERSION_BYTES.div_ceil(keys);
-        let (mut sums, mut share) = (BTreeMap::<(WriterSet, u64), usize>::new(), BYTES_MAX);
-        for (writer, Written { keys, .. }) in self.versions.values() {
-            keys.iter().for_each(|key| *sums.entry((*writer, index_of(key))).or_default() += cost(key, keys.len()));
+        let mut usage = BTreeMap::<WriterSet, (usize, BTreeMap<u64, usize>)>::new();
+        for (writer, Written { keys, bytes, .. }) in self.versions.values() {
+            let (total, by_index) = usage.entry(*writer).or_default();
+            *total += VERSION_BYTES + bytes;
+            keys.iter().for_each(|key| *by_index.entry(index_of(key)).or_default() += cost(key, keys.len()));
         }
-        while sums.values().map(|sum| share.min(*sum)).sum::<usize>() > BYTES_MAX / 8 * 5 {
-            share = share / 8 * 7;
-        }
+        let share = fair_share(usage.values().map(|(total, _)| *total), BYTES_MAX / 8 * 5);
+        let large = usage.into_iter().filter(|(_, (total, _))| *total > share);
+        let mut large = BTreeMap::from_iter(
+            large.map(|(writer, (_, sums))| (writer, (fair_share(sums.values().copied(), share), sums))),
+        );
         self.versions.retain(|version, (writer, written)| {
+            let Some((share, sums)) = large.get_mut(writer) else { return true };
             let (keys, mut lost) = (written.keys.len(), std::mem::take(&mut written.indexes));
             written.keys.retain(|key| {
                 let index = index_of(key);
-                let Some(sum) = sums.get_mut(&(*writer, index)).filter(|sum| **sum > share) else { return true };
+                let Some(sum) = sums.get_mut(&index).filter(|sum| **sum > *share) else { return true };
                 *sum -= cost(key, keys);
                 lost.push(index..=index);
                 false
@@ -265,6 +278,21 @@ mod tests {
             [(&first, 0), (&second, 0), (&second, 1)].map(|(it, checked)| it.listed_after(index_of(&key), checked));
         assert_eq!(listed, [Timestamp::MIN, Timestamp::MAX, Timestamp::MIN]);
         assert_eq!([0, 1].map(|checked| second.lists_undone(Timestamp(7), index_of(&key), checked)), [false, true]);
+    }
+
+    #[test]
+    fn a_transaction_gets_no_more_memory_for_writing_many_indexes() {
+        let (mut spilled, mut provisional) = (SpilledKeys::default(), Provisional::default());
+        for version in (10..40).map(Timestamp) {
+            provisional.open(version, TransactionId(version.0.min(11)));
+            let tables = if version.0 == 10 { 1..2 } else { 2..102 };
+            let keys =
+                tables.clone().flat_map(|table| (0..500 / tables.len() as u64).map(move |row| row_key(table, row)));
+            keys.for_each(|key| spilled.note_key(version, provisional.writers().of(version), &key));
+        }
+        assert!(spilled.bytes() <= BYTES_MAX && spilled.evicted.len() == 1);
+        provisional.set(Timestamp(10), Resolution::Committed(Timestamp(50)));
+        assert_eq!(spilled.take_decided(&provisional).committed().count(), 500);
     }
 
     #[test]
