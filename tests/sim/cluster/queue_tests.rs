@@ -1,5 +1,6 @@
 //! Polls of a short queue step over few dead entries, whatever was deleted before.
 
+mod held_jobs;
 mod writers;
 
 use super::{
@@ -405,6 +406,7 @@ fn polls_step_over_few_entries_among_scattered_jobs_that_were_updated_or_are_loc
         };
         let idle = poll("WHERE state = 1 ORDER BY id");
         queue.run(&idle).await;
+        assert!(queue.all_steps() > 1800, "the control: the first scan meets the deleted jobs");
         let (result, steps) = queue.run(&idle).await;
         assert!(result == "DELETE 0" && steps <= STEPS_MAX, "{result}, {steps} steps");
         for (job, order) in (13..30).zip(["ORDER BY id", "ORDER BY rank"].into_iter().cycle()) {
@@ -412,35 +414,7 @@ fn polls_step_over_few_entries_among_scattered_jobs_that_were_updated_or_are_loc
         }
         queue.run(&insert("10, 1800, 20")).await;
         let (_, steps) = queue.run(&idle).await;
-        assert!(steps > STEPS_MAX, "the control: new jobs end the gaps, but the poll took {steps} steps");
-    });
-}
-
-/// A snapshot keeps all versions of the jobs in an SSTable.
-#[test]
-fn a_poll_that_finds_no_free_job_takes_one_step_for_each_updated_one() {
-    const UPDATE: &str = "UPDATE job SET state = state + 1";
-    const JOBS: &str = "INSERT INTO job SELECT g, g, 0, g FROM generate_series(1, 90) g";
-    with_queue(&[JOBS, UPDATE, UPDATE, UPDATE, UPDATE, UPDATE, UPDATE, UPDATE, "VACUUM job"], async |queue| {
-        let mut other = queue.meter.session(0, 0);
-        for filter in ["WHERE state = 0", "", "WHERE state > 0"] {
-            for direction in ["ASC", "DESC"] {
-                let next =
-                    format!("SELECT id FROM job {filter} ORDER BY id {direction} LIMIT 1 FOR UPDATE SKIP LOCKED");
-                for (poll, expected) in
-                    [(format!("DELETE FROM job WHERE id = ({next})"), "DELETE 0"), (next, "SELECT 0")]
-                {
-                    let (result, steps) = queue.run(&poll).await;
-                    // The last row of a page may save its step. A core with several tablets reads one row ahead in each, and a
-                    // descending page has then taken a step that the next page repeats.
-                    let most = if direction == "ASC" { 90 } else { 90 + 3 * 6 };
-                    assert!(result == expected && (45..=most).contains(&steps), "{poll}: {result}, {steps} steps");
-                }
-            }
-            if filter == "WHERE state = 0" {
-                ask(&mut other, "BEGIN; SELECT id FROM job FOR UPDATE").await.unwrap();
-            }
-        }
+        assert!(steps <= STEPS_MAX, "with new jobs in the gaps: {steps} steps");
     });
 }
 
@@ -490,9 +464,9 @@ fn a_serializable_claim_steps_over_few_entries_with_its_commit() {
         }
         let next = "SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
         let claim = format!("BEGIN ISOLATION LEVEL SERIALIZABLE; UPDATE job SET state = 1 WHERE id = ({next}); COMMIT");
-        queue.run(&claim).await;
+        assert!(queue.run(&claim).await.1 >= 20, "the control: the first claim meets the spilled versions");
         let (_, steps) = queue.run(&claim).await;
-        assert!((20..=STEPS_MAX).contains(&steps), "{steps} steps");
+        assert!(steps <= STEPS_MAX, "{steps} steps");
     });
 }
 

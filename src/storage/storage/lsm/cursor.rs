@@ -4,12 +4,14 @@
 //! `try_next` never waits and does not allocate once its buffers have grown; `load` fetches what it asked for.
 //!
 //! It passes the old versions of a row in one step for each memtable or SSTable that has any. It also seeks past the
-//! dead keys that earlier cursors have found (`gaps`, `survey`), if it can without meeting any of them (`margin`), and past the versions
-//! that a transaction has piled on a row (`piles`). A transaction that scans again at its snapshot seeks from row to row (`row_lists`).
+//! dead keys that earlier cursors have found (`gaps`, `survey`), if it can without meeting any of them (`margin`). It looks up the keys that it
+//! knows (`lookups`): the rows of a short range that a scan has tiled (`tiling`, `piles`), and those that its transaction has read at this
+//! snapshot before (`row_lists`).
 //!
 //! Invariant: every key is shown once at most; an error is final.
 
 mod backward;
+mod descent;
 mod empty_ranges;
 mod eviction;
 mod forward;
@@ -19,6 +21,7 @@ mod layers;
 mod listing;
 mod loaded_keys;
 mod lookahead;
+mod lookups;
 mod margin;
 mod piles;
 mod progress;
@@ -28,6 +31,7 @@ mod scanner;
 mod sources;
 mod spilled_keys;
 mod survey;
+mod tiling;
 mod trace;
 mod tracked_ranges;
 mod undecided;
@@ -47,11 +51,11 @@ use super::merge::Source;
 use super::retention::{Retention, View};
 use super::segment::Segment;
 use super::value::ValueRef;
-use crate::base::time::Timestamp;
+use crate::base::{boxed::boxed, time::Timestamp};
 use crate::error::{Error, Result};
 use backward::Backward;
 use forward::Forward;
-use scanner::Scanner;
+use scanner::{Scanner, Way};
 use sources::is_beyond;
 
 /// What `Cursor::try_next` came to.
@@ -130,17 +134,33 @@ impl Cursor {
 
     #[inline]
     fn try_walk(&mut self) -> Result<Step> {
-        match self.scan.direction {
-            Direction::Forward => self.forward.try_next(&mut self.scan),
-            Direction::Backward => self.backward.try_next(&mut self.scan),
+        loop {
+            let step = match self.scan.way {
+                Way::Forward => self.forward.try_next(&mut self.scan)?,
+                Way::Backward => self.backward.try_next(&mut self.scan)?,
+                Way::Lookups => self.try_lookups()?,
+            };
+            if let Some(step) = step {
+                return Ok(step);
+            }
         }
+    }
+
+    /// `None` if the merge takes over.
+    #[inline(never)]
+    fn try_lookups(&mut self) -> Result<Option<Step>> {
+        let mut lookups = self.scan.lookups.take().unwrap_or_default();
+        let step = lookups.try_next(&mut self.scan);
+        if matches!(step, Ok(None)) {
+            (self.forward, self.backward) = Default::default();
+            self.scan.open_merge(&lookups.bound);
+        }
+        self.scan.lookups = Some(lookups);
+        step
     }
 
     #[inline(never)]
     fn try_listing(&mut self) -> Result<Step> {
-        if let Some(at) = self.scan.listing.as_mut().and_then(|listing| listing.aim_behind_row()) {
-            self.forward.seek_in_list(&mut self.scan, at)?;
-        }
         let step = self.try_walk()?;
         if step == Step::Entry
             && let Some(mut listing) = self.scan.listing.take()
@@ -155,11 +175,7 @@ impl Cursor {
     /// cursor stands on an entry, only goes forward, and gives nothing where versions must be told from each other one by
     /// one, or from deleted ranges: `try_next` goes on from there. Until then, key, value and timestamp mean nothing.
     pub fn drain<'a>(&'a mut self, wanted: usize, values: &mut Vec<&'a [u8]>) -> Result<()> {
-        if self.scan.ended
-            || self.scan.direction == Direction::Backward
-            || !self.forward.decided
-            || !self.scan.deleted.is_empty()
-        {
+        if self.scan.ended || self.scan.way != Way::Forward || !self.forward.decided || !self.scan.deleted.is_empty() {
             return Ok(());
         }
         let is_listing = self.scan.listing.as_ref().is_some_and(|listing| listing.is_recording());
@@ -191,7 +207,7 @@ impl Cursor {
     /// Whether the entry that it stands on is the first of a [`Segment`].
     #[inline]
     pub fn is_at_segment(&mut self) -> bool {
-        let is_plain = self.scan.direction == Direction::Forward && !self.scan.ended && self.scan.deleted.is_empty();
+        let is_plain = self.scan.way == Way::Forward && !self.scan.ended && self.scan.deleted.is_empty();
         let sees_all = sees_all(&self.scan.view, &self.scan.retention);
         match self.scan.merge.first_and_next_key() {
             Some((Source::Run(run), others)) => is_plain && run.is_at_segment(others, sees_all),
@@ -225,7 +241,10 @@ impl Cursor {
 
     /// Reads what `Step::Load` asked for.
     pub async fn load(&mut self) -> Result<()> {
-        self.scan.merge.load().await
+        match &mut self.scan.lookups {
+            Some(lookups) if self.scan.way == Way::Lookups => boxed(lookups.load()).await,
+            Some(_) | None => self.scan.merge.load().await,
+        }
     }
 
     /// `try_next` and `load` together; false at the end.
@@ -242,26 +261,26 @@ impl Cursor {
     /// The user key of the entry the cursor stands on.
     #[inline]
     pub fn key(&self) -> &[u8] {
-        match self.scan.direction {
-            Direction::Forward => self.scan.merge.key(),
-            Direction::Backward => &self.backward.shown_key,
+        match self.scan.way {
+            Way::Forward => self.scan.merge.key(),
+            Way::Backward | Way::Lookups => &self.scan.shown_key,
         }
     }
 
     /// Its value.
     #[inline]
     pub fn value(&self) -> &[u8] {
-        match self.scan.direction {
-            Direction::Forward => self.scan.merge.current().and_then(Source::value).unwrap_or_default(),
-            Direction::Backward => self.backward.shown.as_deref().unwrap_or_default(),
+        match self.scan.way {
+            Way::Forward => self.scan.merge.current().and_then(Source::value).unwrap_or_default(),
+            Way::Backward | Way::Lookups => self.scan.shown.as_deref().unwrap_or_default(),
         }
     }
 
     /// The value, kept beyond the next step without a copy.
     pub fn value_ref(&self) -> Option<ValueRef> {
-        match self.scan.direction {
-            Direction::Forward => self.scan.merge.current()?.hold(self.scan.timestamp),
-            Direction::Backward => self.backward.shown.clone(),
+        match self.scan.way {
+            Way::Forward => self.scan.merge.current()?.hold(self.scan.timestamp),
+            Way::Backward | Way::Lookups => self.scan.shown.clone(),
         }
     }
 

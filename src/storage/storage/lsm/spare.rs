@@ -1,6 +1,6 @@
 //! The memory of a core's finished cursors, so that a short scan allocates none of its own.
 
-use super::{cursor::Runs, merge::Merge, run::RunCursor};
+use super::{cursor::Runs, lookup::Scratch, merge::Merge, run::RunCursor};
 use std::cell::RefCell;
 
 const MERGES_MAX: usize = 4;
@@ -14,6 +14,8 @@ pub struct Spare {
     merges: RefCell<Vec<Merge>>,
     runs: RefCell<Vec<BoxedRun>>,
     dead_runs: RefCell<Vec<DeadRuns>>,
+    /// For the cursors that look up their keys.
+    pub scratch: RefCell<Scratch>,
 }
 
 type BoxedRun = Box<RunCursor>;

@@ -9,7 +9,11 @@ use super::gaps::index_of;
 use super::index_gaps::{Gap, Reader};
 use super::row_lists::RowList;
 use super::undecided::{Condition, Undecided};
-use super::{layers::KEPT_GAPS, spilled_keys::Decisions, trace::WriteMark};
+use super::{
+    layers::{KEPT_GAPS, key_cost},
+    spilled_keys::Decisions,
+    trace::WriteMark,
+};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::head::{head_of, long_head_of, storage_of};
 use crate::storage::lsm::{Lsm, Provisional, View};
@@ -82,7 +86,7 @@ pub struct Ranges {
 }
 
 fn range_bytes(start: &[u8], end: &[u8]) -> usize {
-    2 * size_of::<Vec<u8>>() + start.len() + end.len()
+    2 * size_of::<Vec<u8>>() + key_cost(start.len()) + key_cost(end.len())
 }
 
 impl Ranges {
@@ -99,7 +103,7 @@ impl Ranges {
         }
     }
 
-    pub fn drop_all(&mut self) {
+    fn drop_all(&mut self) {
         (self.ends, self.bytes, self.is_dropped) = (BTreeMap::new(), 0, true);
     }
 

@@ -5,7 +5,7 @@
 //! An index is named by the first eight bytes of its keys.
 
 use super::index_gaps::{Chain, Gap, IndexGaps, Moment, Reader};
-use super::layers::{BYTES_MAX, Layer, Layers, SPARED_GAPS};
+use super::layers::{BYTES_MAX, Layer, Layers, SPARED_GAPS, key_cost};
 use super::loaded_keys::visit_small_indexes;
 use super::undecided::{Own, Undecided, holds, outlasts};
 use super::{
@@ -111,6 +111,12 @@ impl Gaps {
         })
     }
 
+    /// A quicker test, which also lets many small indexes fill the tree.
+    pub fn has_few(&self, index: u64) -> bool {
+        let counts = || self.layers.borrow().shared.indexes.values().map(|index| index.gaps.len()).sum::<usize>();
+        self.count_in(index) < CROWDED_GAPS && counts() < CROWDED_GAPS / 3 * 4
+    }
+
     /// False if the key's index has no gaps.
     #[inline]
     pub fn may_have(&self, key: &[u8]) -> bool {
@@ -133,7 +139,7 @@ impl Gaps {
         let undecided = version.and_then(|version| self.undecided(version));
         self.layers.borrow_mut().all().for_each(|layer| layer.note_load(undecided, &touches));
         self.retain(|_| true);
-        self.piles.note_versions(version.unwrap_or(Timestamp::MIN));
+        self.piles.note_load(undecided, &touches);
         self.empty_ranges.visit_all(|ranges| ranges.note_load(undecided, &touches));
         self.row_lists.note_load(version, touches);
     }
@@ -236,7 +242,6 @@ impl Gaps {
     /// A batch with this timestamp is written. Returns what [`Gaps::note_write`] needs to know of it.
     #[inline]
     pub fn note_batch(&self, version: Timestamp) -> Option<Undecided> {
-        self.piles.note_versions(version);
         self.undecided(version).inspect(|_| self.split_keys.set(0))
     }
 
@@ -250,6 +255,9 @@ impl Gaps {
         }
         if self.may_have(key) {
             self.cut(key, undecided);
+        }
+        if self.piles.has(key) {
+            self.piles.note_write(key, *undecided, |owner| self.layers.borrow().versions_of(owner));
         }
     }
 
@@ -271,7 +279,7 @@ impl Gaps {
             // The queue is as short as before, and the next poll may come only when the transaction has written all.
             index.writes += u64::from(undecided.is_none());
             let Some(at) = index.find(key) else { continue };
-            let (part, mut has_split) = (index.gaps[at].bytes() + 2 * key.len(), false);
+            let (part, mut has_split) = (index.gaps[at].bytes() + 2 * key_cost(key.len()), false);
             match undecided {
                 None => {
                     // Both parts have the condition, and no scan joins them again.
@@ -356,6 +364,36 @@ impl Gaps {
         pass(chain);
         index.splits = 0;
         true
+    }
+
+    /// Whether the key lies alone between two of this reader's gaps.
+    pub fn encloses(&self, key: &[u8], reader: &Reader) -> bool {
+        self.layers
+            .borrow_mut()
+            .of_reader(head_of(key, 0), reader.owner())
+            .is_some_and(|index| index.gap_behind_enclosed(key).is_some())
+    }
+
+    /// See [`IndexGaps::follow_single_keys`].
+    pub fn follow_single_keys(
+        &self,
+        keys: (&[u8], usize),
+        reader: &Reader,
+        forward: bool,
+        each: impl FnMut(&Chain<'_>),
+    ) {
+        if let Some(index) = self.layers.borrow_mut().of_reader(head_of(keys.0, 0), reader.owner()) {
+            index.follow_single_keys(keys, reader, &self.retention.provisional.borrow(), forward, each);
+        }
+    }
+
+    /// See [`IndexGaps::absorb_margins`].
+    pub fn absorb_margins(&self, range: (&[u8], &[u8])) {
+        let names = head_of(range.0, 0)..=head_of(range.1, 0);
+        for layer in self.layers.borrow_mut().all() {
+            let indexes = layer.indexes.iter_mut().filter(|(name, _)| names.contains(name));
+            indexes.for_each(|(_, index)| index.absorb_margins(range));
+        }
     }
 
     /// Calls `look` with the start of the first gap behind a key in its index. If that gap begins directly behind the key, it also

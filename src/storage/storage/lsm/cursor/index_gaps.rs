@@ -3,6 +3,7 @@
 //! Invariant: in a gap, no key is live at `since` or has a later version, and its condition covers all undecided versions. So every write
 //! cuts its key out, or adds its version to the condition.
 
+use super::layers::key_cost;
 use super::undecided::{Condition, Own, Undecided, serves};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::{
@@ -67,6 +68,10 @@ pub struct Chain<'a> {
     /// One of its gaps is known to save steps, so a seek past it is no waste.
     pub is_met: bool,
     pub undecided: Option<Undecided>,
+    /// Only one key lies between it and a later gap.
+    pub is_at_single_key: bool,
+    /// The place of its last gap.
+    last: usize,
 }
 
 impl Gap {
@@ -84,7 +89,7 @@ impl Gap {
 
     pub fn bytes(&self) -> usize {
         let condition = self.condition.as_deref().map_or(0, size_of_val);
-        size_of::<Gap>() + self.start.capacity() + self.end.capacity() + condition
+        size_of::<Gap>() + key_cost(self.start.capacity()) + key_cost(self.end.capacity()) + condition
     }
 
     #[inline]
@@ -117,8 +122,8 @@ impl Gap {
 
     /// The order of eviction.
     pub fn rank(&self) -> (u64, &[u8]) {
-        // A margin in use saves a step too.
-        (self.entries.max(1).checked_shr(self.age).unwrap_or(0), &self.start)
+        // A margin in use saves a step too, and the factor keeps its first ages apart.
+        (self.entries.max(1).saturating_mul(8).checked_shr(self.age).unwrap_or(0), &self.start)
     }
 
     /// Its bounds in the order in which a scan meets them.
@@ -142,6 +147,11 @@ pub fn set_bound(bound: &mut Vec<u8>, key: &[u8], is_after: bool) {
     bound.reserve_exact(key.len() + 1);
     bound.extend_from_slice(key);
     bound.extend(is_after.then_some(0_u8));
+}
+
+/// The first key that a scan meets from this bound on. Backward, the bound must be the first possible key after another.
+pub fn key_at(bound: &[u8], forward: bool) -> &[u8] {
+    &bound[..bound.len() - usize::from(!forward)]
 }
 
 /// The gaps of one index.
@@ -178,6 +188,23 @@ impl IndexGaps {
     /// Whether a gap begins where the one before it ends.
     pub fn is_adjacent(&self, next: usize) -> bool {
         (1..self.gaps.len()).contains(&next) && self.gaps[next - 1].end == self.gaps[next].start
+    }
+
+    /// Whether at most one key lies between a gap and the one before it.
+    fn is_close(&self, next: usize) -> bool {
+        self.is_adjacent(next) || self.is_one_apart(next.wrapping_sub(1), next)
+    }
+
+    /// Whether exactly one key lies between two gaps.
+    fn is_one_apart(&self, first: usize, second: usize) -> bool {
+        let both = self.gaps.get(first).zip(self.gaps.get(second));
+        both.is_some_and(|(first, second)| second.start.split_last() == Some((&0, &first.end)))
+    }
+
+    /// The place of the gap behind this key, if the key lies alone between two gaps.
+    pub fn gap_behind_enclosed(&self, key: &[u8]) -> Option<usize> {
+        let next = self.gaps.partition_point(|gap| gap.start.as_slice() <= key);
+        (self.is_one_apart(next.wrapping_sub(1), next) && self.gaps[next - 1].end == key).then_some(next)
     }
 
     /// The adjacent gaps around one.
@@ -257,8 +284,8 @@ impl IndexGaps {
     /// Tells whether it has split the gap. Unless it `may_split`, it keeps the side with more entries.
     #[inline]
     fn take_out(&mut self, at: usize, key: &[u8], may_split: bool) -> bool {
-        // A margin is useful only beside its gap. Otherwise serial inserts would leave a piece between any two keys.
-        let [wants_before, wants_after] = [at, at + 1].map(|next| !self.gaps[at].is_margin() || self.is_adjacent(next));
+        // A margin is useful only beside a gap, or one key from it. Otherwise serial inserts would leave a piece between any two keys.
+        let [wants_before, wants_after] = [at, at + 1].map(|next| !self.gaps[at].is_margin() || self.is_close(next));
         let gap = &mut self.gaps[at];
         let (before, after) = gap.entries_around(key);
         gap.is_met = false;
@@ -306,10 +333,55 @@ impl IndexGaps {
             let next = if forward { last + 1 } else { last.wrapping_sub(1) };
             if !self.is_adjacent(last.max(next)) || !self.gaps[next].serves(reader, provisional) {
                 let (near, far) = (self.gaps[first].bounds(forward).0, self.gaps[last].bounds(forward).1);
-                return Some(Chain { near, far, entries, since, is_met, undecided });
+                // The key may have a gap of its own that serves other readers.
+                let is_at_single_key = (1..=2).any(|apart| match forward {
+                    true => self.is_one_apart(last, last + apart),
+                    false => self.is_one_apart(last.wrapping_sub(apart), last),
+                });
+                return Some(Chain { near, far, entries, since, is_met, undecided, is_at_single_key, last });
             }
             last = next;
         }
+    }
+
+    /// Shows `each` up to so many chains behind a key that lies alone between two gaps, as far as each ends at the next such key. It stops
+    /// at undecided versions, because a scan may end before it has to tell of them.
+    pub fn follow_single_keys(
+        &mut self,
+        (key, count): (&[u8], usize),
+        reader: &Reader,
+        provisional: &Provisional,
+        forward: bool,
+        mut each: impl FnMut(&Chain<'_>),
+    ) {
+        let Some(behind) = self.gap_behind_enclosed(key) else { return };
+        let mut first = behind - usize::from(!forward);
+        for _ in 0..count {
+            let chain = self.follow(first, reader, provisional, forward);
+            let Some(chain) = chain.filter(|chain| chain.is_at_single_key && chain.undecided.is_none()) else { return };
+            each(&chain);
+            let last = chain.last;
+            // If that is the key's own gap, it does not serve the reader either.
+            first = if forward { last + 1 } else { last - 1 };
+        }
+    }
+
+    /// Joins each margin within a range to the gap beside it, unless that has a condition. A tiled range then has one gap for each row.
+    pub fn absorb_margins(&mut self, (start, end): (&[u8], &[u8])) {
+        let from = self.gaps.partition_point(|gap| gap.start.as_slice() < start);
+        let to = self.gaps.partition_point(|gap| gap.end.as_slice() <= end).max(from);
+        let mut joined = Vec::<Gap>::with_capacity(to - from);
+        for gap in self.gaps.drain(from..to) {
+            let absorbs = |last: &&mut Gap| {
+                let is_plain = last.condition.is_none() && gap.condition.is_none();
+                is_plain && (last.is_margin() || gap.is_margin()) && last.end == gap.start
+            };
+            match joined.last_mut().filter(absorbs) {
+                Some(last) => last.join(gap),
+                None => joined.push(gap),
+            }
+        }
+        self.gaps.splice(from..from, joined);
     }
 
     /// Adds a gap in place of what it overlaps.

@@ -16,14 +16,21 @@ use std::collections::BTreeMap;
 
 /// The memory of one layer.
 pub const BYTES_MAX: usize = 256 << 10;
+/// See [`key_cost`].
+const SHORT_KEY_BYTES: usize = 64;
 /// So many gaps stay beyond that, so that a short queue keeps its own however long its keys are.
 pub const KEPT_GAPS: usize = 128;
-/// Each layer costs every write into its indexes a search. Further transactions use the shared layer.
-const OWN_LAYERS_MAX: usize = 20;
 /// While there is memory, so many gaps of each index are not joined; see [`IndexGaps::join_undecided`].
 pub const SPARED_GAPS: usize = 96;
 /// So many are not joined when memory is short either. Such a join would cost a transaction its gaps before each poll.
 const SPARED_GAPS_MIN: usize = 32;
+
+/// What a key of this length counts towards the memory of a cache. A short queue needs as many entries however long its keys are, so most
+/// bytes of a long key count as a sixteenth. A cache may therefore take up to 16 times its bound.
+#[inline]
+pub fn key_cost(length: usize) -> usize {
+    length.min(SHORT_KEY_BYTES + length.saturating_sub(SHORT_KEY_BYTES) / 16)
+}
 
 /// Gaps by the name of their index.
 #[derive(Default)]
@@ -74,7 +81,7 @@ impl Layer {
             && let Some(at) = index.find(key).filter(|at| is_changed(&index.gaps[*at]))
         {
             lost(&index.gaps[at]);
-            let part = index.gaps[at].bytes() + 2 * key.len();
+            let part = index.gaps[at].bytes() + 2 * key_cost(key.len());
             index.cut(at, key);
             self.grow(part);
         }
@@ -143,7 +150,7 @@ impl Layer {
 #[derive(Default)]
 pub struct Layers {
     pub shared: Layer,
-    /// Each with its `Reader::owner`.
+    /// Each with its `Reader::owner`: at most one for each open transaction. Each costs every write into its indexes a search.
     own: Vec<(Timestamp, Layer)>,
     /// The provisional versions of each open transaction, by the first. A reader may see only some, so a new layer takes them from here.
     transactions: BTreeMap<Timestamp, Own>,
@@ -189,10 +196,15 @@ impl Layers {
         self.transactions.insert(owner, own);
     }
 
+    /// The provisional versions of an open transaction, by the first.
+    pub fn versions_of(&self, owner: Timestamp) -> Option<Own> {
+        self.transactions.get(&owner).cloned()
+    }
+
     /// Gives a transaction its copy of an index's gaps, if it has none.
     fn copy(&mut self, name: u64, owner: Timestamp) {
-        if self.own.len() < OWN_LAYERS_MAX && self.own.iter().all(|(other, _)| *other != owner) {
-            let own = self.transactions.get(&owner).cloned().unwrap_or_default();
+        if self.own.iter().all(|(other, _)| *other != owner) {
+            let own = self.versions_of(owner).unwrap_or_default();
             self.own.push((owner, Layer { own, ..Layer::default() }));
         }
         let lacking = self.own.iter_mut().find(|(other, layer)| *other == owner && !layer.indexes.contains_key(&name));

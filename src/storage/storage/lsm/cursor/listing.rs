@@ -1,10 +1,9 @@
 //! One cursor's use of `row_lists`: it follows the list that its transaction has left, and records the next.
 //!
-//! It steps as long as it meets only rows, because a seek costs more. From the first other entry on, it seeks.
+//! It steps as long as it meets only rows, because a lookup costs more. From the first other entry on, it looks up the listed keys.
 
 use super::{
     gaps::Gaps,
-    index_gaps::set_bound,
     margin::bound_of,
     progress::Progress,
     row_lists::{RowList, Rows, Tracked},
@@ -23,6 +22,14 @@ const LISTED_ROWS_MAX: usize = 2 * ROWS_MAX as usize;
 /// A scan that has passed so many newer versions needs its list.
 const MANY_NEWER: u64 = 16;
 
+/// The next thing in a row list.
+pub enum Listed<'a> {
+    /// A key that may be a row, and the time after which the view sees no version of it.
+    Key(&'a [u8], Timestamp),
+    /// The far bound of the list.
+    End(&'a [u8]),
+}
+
 /// See the module.
 pub struct Listing {
     known: Option<Rc<RowList>>,
@@ -32,12 +39,9 @@ pub struct Listing {
     has_newer: bool,
     /// The cursor has used the known list.
     is_following: bool,
-    /// The cursor stands on the last row that it has recorded.
-    is_on_row: bool,
     /// The cursor may have passed rows that it has not recorded.
     is_closed: bool,
     forward: bool,
-    target: Vec<u8>,
     /// Its range is that of the cursor, until [`Listing::finish`].
     found: RowList,
 }
@@ -70,8 +74,7 @@ impl Listing {
             unchanged_until: Some(gaps.trace.last_write()),
             is_needed: false,
         };
-        let (is_following, is_on_row, is_closed, target) = Default::default();
-        Some(Box::new(Listing { known, own, has_newer, is_following, is_on_row, is_closed, forward, target, found }))
+        Some(Box::new(Listing { known, own, has_newer, is_following: false, is_closed: false, forward, found }))
     }
 
     /// Whether it must be told of each row.
@@ -81,7 +84,7 @@ impl Listing {
 
     /// The cursor goes on without telling of its rows.
     pub fn close(&mut self) {
-        (self.is_closed, self.is_on_row) = (true, false);
+        self.is_closed = true;
     }
 
     /// The cursor gives a row that counts as written at this time.
@@ -91,51 +94,30 @@ impl Listing {
             return self.close();
         }
         rows.insert(if self.forward { rows.len() } else { 0 }, key, at);
-        self.is_on_row = true;
     }
 
-    /// Forward: whether the cursor should seek from its row. If so, it must go on at this time of [`Listing::target`].
-    pub fn aim_behind_row(&mut self) -> Option<Timestamp> {
-        if !std::mem::take(&mut self.is_on_row) || !self.is_following || !self.forward {
-            return None;
-        }
-        let key = self.found.rows.last()?;
-        let known = self.known.as_ref().filter(|known| known.has(key))?;
-        self.aim_at(known.rows.search(key).map_or_else(|next| next, |place| place + 1))
+    /// Whether the known list shows that this version gives no row. If so, the cursor must follow the list from this key on.
+    pub fn takes_over(&mut self, key: &[u8], written_at: Timestamp) -> bool {
+        let Some(known) = self.known.as_ref().filter(|known| known.has(key)) else { return false };
+        let listed = known.rows.search(key).ok().and_then(|place| known.rows.get(place));
+        let gives_no_row = listed.is_none_or(|(_, at)| written_at > at.max(self.own));
+        self.is_following |= gives_no_row;
+        gives_no_row
     }
 
-    /// The same if the known list shows that this version gives no row. Backward, the cursor must go on before the target.
-    pub fn aim_behind(&mut self, key: &[u8], written_at: Timestamp) -> Option<Timestamp> {
-        let known = self.known.as_ref().filter(|known| known.has(key))?;
-        let place = match known.rows.search(key) {
-            Ok(place) if written_at <= known.rows.get(place)?.1.max(self.own) => return None,
-            Ok(place) | Err(place) => place,
+    /// What a cursor meets first from this bound on, if it follows a list that has those keys.
+    pub fn next_from(&self, bound: &[u8]) -> Option<Listed<'_>> {
+        let RowList { range, rows, .. } = self.known.as_deref().filter(|_| self.is_following)?;
+        let (start, end, Ok(place) | Err(place)) = (&range.start[..], &range.end[..], rows.search(bound));
+        let (is_within, place, far) = match self.forward {
+            true => (start <= bound && bound < end, Some(place), end),
+            false => (start < bound && bound <= end, place.checked_sub(1), start),
         };
-        self.is_following = true;
-        if self.forward {
-            return self.aim_at(place);
-        }
-        match place.checked_sub(1).and_then(|before| known.rows.get(before)) {
-            Some((before, _)) => set_bound(&mut self.target, before, true),
-            None => set_bound(&mut self.target, &known.range.start, false),
-        }
-        Some(Timestamp::MAX)
+        let next = place.and_then(|place| rows.get(place));
+        is_within.then(|| next.map_or(Listed::End(far), |(key, at)| Listed::Key(key, at.max(self.own))))
     }
 
-    /// Forward: aims at the first version that may give the row at this place.
-    fn aim_at(&mut self, place: usize) -> Option<Timestamp> {
-        let known = self.known.as_ref()?;
-        let (key, at) = known.rows.get(place).unwrap_or((&known.range.end, Timestamp::MAX));
-        key.clone_into(&mut self.target);
-        Some(at.max(self.own))
-    }
-
-    /// The key of the next seek.
-    pub fn target(&self) -> &[u8] {
-        &self.target
-    }
-
-    /// Whether its seeks may have passed a version that the view does not see.
+    /// Whether its lookups may have passed a version that the view does not see.
     pub fn has_passed_newer(&self) -> bool {
         self.is_following && self.has_newer
     }

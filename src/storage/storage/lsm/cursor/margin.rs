@@ -29,6 +29,11 @@ pub fn bound_of(origin: &Bound<Vec<u8>>, forward: bool) -> Option<Cow<'_, [u8]>>
     }
 }
 
+/// The reverse of [`bound_of`].
+pub fn origin_at(bound: &[u8], forward: bool) -> Bound<Vec<u8>> {
+    if forward { Bound::Included(bound.to_vec()) } else { Bound::Excluded(bound.to_vec()) }
+}
+
 /// A snapshot in which keys without entries are looked for.
 pub struct Margins<'a> {
     pub snapshot: &'a Snapshot,
@@ -60,11 +65,15 @@ impl Margins<'_> {
     }
 }
 
+/// The first bound in the index of a key.
+pub fn start_of_index(key: &[u8]) -> Vec<u8> {
+    key.min(&index_at(key, true).to_be_bytes()[..]).to_vec()
+}
+
 /// Moves the start of a scan back to the nearest entry or the edge of its index, because a bound like `due <= now()` differs in each
 /// poll. `None` if that would read from the disk.
-fn widened(snapshot: &Snapshot, origin: &[u8], forward: bool, spare: &Spare) -> Option<Vec<u8>> {
-    let prefix = index_at(origin, forward).to_be_bytes();
-    let edge = if forward { origin.min(&prefix[..]).to_vec() } else { prefix_end(&prefix)? };
+pub fn widened(snapshot: &Snapshot, origin: &[u8], forward: bool, spare: &Spare) -> Option<Vec<u8>> {
+    let edge = if forward { start_of_index(origin) } else { prefix_end(&index_at(origin, false).to_be_bytes())? };
     let (start, end) = if forward { (&edge[..], origin) } else { (origin, &edge[..]) };
     let behind = (Bound::Included(start.to_vec()), Bound::Excluded(end.to_vec()));
     // The search may end in a block of another index, which no poll caches. One from the edge can still show that there is no entry.

@@ -50,6 +50,11 @@ impl Progress {
         (1..=SHORT_SCAN_ROWS).contains(&self.found)
     }
 
+    /// The steps that a gap or a pile could save.
+    pub fn avoidable(self) -> u64 {
+        self.skipped - self.newer
+    }
+
     pub fn dead(self) -> u64 {
         self.skipped.saturating_add(self.saved)
     }
@@ -87,6 +92,13 @@ impl Progress {
     pub fn pass(&mut self, chain: &Chain<'_>) {
         self.saved = self.saved.saturating_add(chain.entries);
         self.pass_undecided(chain.undecided);
+    }
+
+    /// The same from a row, so that it meets none of their entries.
+    #[inline]
+    pub fn jump(&mut self, chain: &Chain<'_>) {
+        self.pass(chain);
+        self.jumps += u64::from(self.found > 0 && chain.is_met);
     }
 
     /// The cursor passes these versions.

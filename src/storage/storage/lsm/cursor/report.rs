@@ -7,7 +7,7 @@ use crate::storage::lsm::cleanup::Cleanup;
 /// A cursor that skipped fewer dead entries does not report them.
 const SKIPPED_REPORT_MIN: u64 = 16;
 /// A bound at the edge of an index has no value of a column, but may have the byte that tells NULL from the others.
-const EDGE_BYTES_MAX: usize = PREFIX_BYTES + 1;
+pub const EDGE_BYTES_MAX: usize = PREFIX_BYTES + 1;
 
 /// A scan of a statement that has ended.
 pub struct Report<'a> {

@@ -1,14 +1,21 @@
 //! The state that a cursor has in either direction: its sources and its view, and what it learns of the tree on its way.
 
 use super::{
+    gaps::index_at,
+    index_gaps::key_at,
     listing::Listing,
+    lookups::{Lookups, Stage},
+    margin::{bound_of, origin_at},
+    piles::{Above, LOW_PILE_VERSIONS},
     progress::Progress,
-    report::Report,
+    report::{EDGE_BYTES_MAX, Report},
     sources::{Direction, Range, key_of, merge_of},
     survey::Survey,
-    watches::Scan,
+    tiling::{self, Tiling},
+    watches::{ROWS_MAX, Scan},
 };
 use crate::base::time::Timestamp;
+use crate::error::Result;
 use crate::storage::lsm::{
     cleanup::Cleanup,
     deleted::Deleted,
@@ -16,13 +23,32 @@ use crate::storage::lsm::{
     merge::{Merge, Source},
     retention::{Retention, View},
     run::Reading,
+    value::ValueRef,
     version::Snapshot,
 };
 use std::{ops::Bound, rc::Rc};
 
+/// What gives a cursor its rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Way {
+    Forward,
+    Backward,
+    Lookups,
+}
+
+impl Way {
+    fn of(direction: Direction) -> Way {
+        if direction == Direction::Forward { Way::Forward } else { Way::Backward }
+    }
+}
+
 /// When it is dropped, it records and reports what it has met.
 pub struct Scanner {
+    /// It has no sources while the lookups give the rows.
     pub merge: Merge,
+    pub lookups: Option<Box<Lookups>>,
+    pub way: Way,
+    reading: Reading,
     pub view: View,
     pub retention: Rc<Retention>,
     /// Deleted ranges that it meets.
@@ -41,9 +67,13 @@ pub struct Scanner {
     pub direction: Direction,
     pub ended: bool,
     pub is_page: bool,
+    is_repeated: bool,
     /// The current key may have a version that is too new for the view, so it belongs in no gap.
     pub is_changing: bool,
     pub last_key: Vec<u8>,
+    /// The current row, unless the merge stands on it, which only [`Way::Forward`] ensures.
+    pub shown_key: Vec<u8>,
+    pub shown: Option<ValueRef>,
     /// When the current row counts as written.
     pub timestamp: Timestamp,
     pub snapshot: Rc<Snapshot>,
@@ -76,10 +106,20 @@ impl Scanner {
         };
         let near = if forward { &mut range.0 } else { &mut range.1 };
         let asked = survey.skip_first_gap(&cleanup.gaps, near, &mut progress);
-        let merge = merge_of(&snapshot, &range, forward, reading, &survey.spare);
+        let (merge, way, lookups, shown_key) = match survey.is_at_single_key() {
+            false => {
+                (merge_of(&snapshot, &range, forward, reading, &survey.spare), Way::of(direction), None, Vec::new())
+            }
+            true => {
+                (Merge::default(), Way::Lookups, Some(Lookups::at_key()), key_at(survey.target(), forward).to_vec())
+            }
+        };
         let (near, limit) = if forward { range } else { (range.1, range.0) };
         Scanner {
             merge,
+            lookups,
+            way,
+            reading,
             survey,
             view,
             listing,
@@ -94,7 +134,10 @@ impl Scanner {
             direction,
             ended: false,
             is_page: false,
+            is_repeated,
             last_key: Vec::new(),
+            shown_key,
+            shown: None,
             timestamp: Timestamp::MIN,
             snapshot,
         }
@@ -110,22 +153,135 @@ impl Scanner {
         self.pause_at < u64::MAX
     }
 
-    /// Takes a step over the current version, if the row list shows that it gives no row. See [`Listing::aim_behind`] for the result.
-    /// The gaps learn nothing of the entries that the seek passes, so it `ends_run`, unless the key does that later.
-    pub fn enter_list(&mut self, ends_run: bool) -> Option<Timestamp> {
-        let (key, written_at, _) = self.merge.current()?.version();
-        let at = self.listing.as_mut()?.aim_behind(key, written_at)?;
-        if ends_run {
-            self.survey.drop_pile();
-            self.survey.stop_at(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
+    /// Takes a step over the current version, if the row list shows that it gives no row. Lookups then take over. The gaps learn nothing
+    /// of the entries that those pass, so this ends the run.
+    #[inline(never)]
+    pub fn enter_list(&mut self) -> bool {
+        let Some((key, written_at, _)) = self.merge.current().map(Source::version) else { return false };
+        if !self.listing.as_mut().is_some_and(|listing| listing.takes_over(key, written_at)) {
+            return false;
         }
+        self.survey.stop_at(key, self.progress, &self.cleanup.gaps, &self.snapshot.active);
         (self.progress.skipped, self.progress.newer) = (self.progress.skipped + 1, self.progress.newer + 1);
-        Some(at)
+        key.clone_into(&mut self.shown_key);
+        self.hand_over(Stage::Before);
+        true
+    }
+
+    /// Whether the key lies alone between two gaps.
+    #[inline]
+    pub fn is_enclosed(&self, key: &[u8]) -> bool {
+        let gaps = &self.cleanup.gaps;
+        gaps.may_have(key) && self.progress.is_short() && gaps.encloses(key, &self.survey.reader)
+    }
+
+    /// Whether the tree has the same memtables and SSTables as when it was opened. It then sees every write.
+    pub fn is_current(&self) -> bool {
+        self.cleanup.gaps.trace.state() == self.survey.reader.moment.state
+    }
+
+    /// False if the table of this key was not written since it was opened.
+    pub fn may_have_missed(&self, key: &[u8]) -> bool {
+        self.cleanup.gaps.trace.may_be_written(key, self.survey.opened.last_write)
+    }
+
+    /// The merge has passed all versions of a row above the one that the view sees, which is stored at `base`.
+    #[inline(never)]
+    pub fn record_pile(&self, key: &[u8], base: Timestamp, above: Above) {
+        let piles = &self.cleanup.gaps.piles;
+        // Only lookups gain from a low pile, and only a poll will have its range tiled.
+        let is_wanted = above.versions > LOW_PILE_VERSIONS || self.is_poll() && piles.has_room();
+        if is_wanted && self.progress.found < ROWS_MAX && !self.is_changing && !self.may_have_missed(key) {
+            piles.add(key, base, above.dead.undecided, &self.survey.reader);
+        }
+    }
+
+    /// Whether a lookup begins below the rest of the versions `above` a row.
+    #[inline]
+    pub fn knows_pile(&self, key: &[u8], above: Above) -> bool {
+        above.versions == LOW_PILE_VERSIONS && self.cleanup.gaps.piles.find(key, &self.survey.reader).is_some()
+    }
+
+    /// Lookups take over, and begin with the key of the current version.
+    pub fn look_up_current(&mut self) {
+        self.merge.key().clone_into(&mut self.shown_key);
+        self.hand_over(Stage::At(None));
+    }
+
+    /// Goes on from the far bound of the gap that it has entered. False if lookups take over.
+    pub fn leave_gap(&mut self) -> Result<bool> {
+        let target = self.survey.target();
+        if self.survey.is_at_single_key() {
+            key_at(target, self.direction == Direction::Forward).clone_into(&mut self.shown_key);
+            self.hand_over(Stage::At(None));
+            return Ok(false);
+        }
+        match self.direction {
+            Direction::Forward => self.merge.skip_to(target, Timestamp::MAX)?,
+            Direction::Backward => {
+                self.merge.skip_back_to(target, (&self.view, &self.retention.provisional.borrow()))?
+            }
+        }
+        Ok(true)
+    }
+
+    /// Lookups take over at `shown_key`.
+    #[inline(never)]
+    pub fn hand_over(&mut self, stage: Stage) {
+        (self.lookups.get_or_insert_default().stage, self.way) = (stage, Way::Lookups);
+        self.survey.spare.give_back(std::mem::take(&mut self.merge));
+    }
+
+    /// The merge takes over from the lookups at this bound.
+    pub fn open_merge(&mut self, bound: &[u8]) {
+        let forward = self.direction == Direction::Forward;
+        let (near, far) = (origin_at(bound, forward), self.limit.clone());
+        let range = if forward { (near, far) } else { (far, near) };
+        self.merge = merge_of(&self.snapshot, &range, forward, self.reading, &self.survey.spare);
+        (self.way, self.is_changing) = (Way::of(self.direction), false);
+    }
+
+    /// The key up to which it has read, unless it has ended.
+    fn reached(&self) -> Option<&[u8]> {
+        let key =
+            if self.way == Way::Lookups { Some(&self.shown_key[..]) } else { self.merge.current().map(Source::key) };
+        key.filter(|key| !self.ended && !key.is_empty())
     }
 
     pub fn scan(&self) -> Scan<'_> {
-        let reached = self.merge.current().filter(|_| !self.ended).map(Source::key);
-        Scan::of((key_of(&self.origin), reached.or(key_of(&self.limit))), self.direction, self.progress.found)
+        Scan::of((key_of(&self.origin), self.reached().or(key_of(&self.limit))), self.direction, self.progress.found)
+    }
+
+    /// Tiles the range that it has read, if that is due. `in_runs` are its steps in runs of dead keys. Returns the steps that this takes.
+    #[inline(never)]
+    fn tile(&self, in_runs: u64) -> Option<u64> {
+        let (gaps, forward) = (&self.cleanup.gaps, self.direction == Direction::Forward);
+        let near = bound_of(&self.origin, forward)?;
+        let steps = self.progress.avoidable().saturating_sub(in_runs + self.lookups.as_ref().map_or(0, |it| it.steps));
+        if !tiling::is_due(steps, self.progress.found, self.is_poll()) || !self.is_current() {
+            return None;
+        }
+        // Scans at random places would fill the tree with margins that no scan meets again.
+        let is_queue =
+            near.len() <= EDGE_BYTES_MAX || self.progress.saved.saturating_add(in_runs) >= self.progress.found;
+        if !is_queue && !gaps.has_few(index_at(&near, forward)) {
+            return None;
+        }
+        let reached = self.reached().map(|key| Bound::Included(key.to_vec()));
+        let far = bound_of(reached.as_ref().or(self.ended.then_some(&self.limit))?, !forward)?;
+        let tiling = Tiling {
+            gaps,
+            snapshot: &self.snapshot,
+            spare: &self.survey.spare,
+            provisional: &self.retention.provisional.borrow(),
+            reader: gaps.reader(Timestamp::MAX, &self.view.own),
+        };
+        Some(tiling.cover(if forward { (&near, &far) } else { (&far, &near) }, steps))
+    }
+
+    /// Whether its reader wants only the first rows, or may repeat the scan to validate it.
+    fn is_poll(&self) -> bool {
+        self.is_page || self.is_repeated
     }
 
     #[inline(never)]
@@ -154,6 +310,10 @@ impl Scanner {
         if self.is_lookahead() {
             self.cleanup.lookahead_total.update(|total| total + progress.skipped);
             return self.cleanup.watches.note_lookahead(&self.scan());
+        }
+        if progress.skipped > 0 {
+            let steps = self.tile(recorded.as_ref().map_or(0, |recorded| recorded.found));
+            self.cleanup.skipped_total.update(|total| total + steps.unwrap_or(0));
         }
         let report = Report { progress, recorded, origin: key_of(&self.origin), is_page: self.is_page };
         report.send(&self.cleanup, || self.scan());

@@ -4,7 +4,10 @@
 //! Invariant: each key of an open version after `floor` is listed under that version, or its index is, or its transaction's [`Evicted`]
 //! has the version and the index.
 
-use super::{gaps::index_of, layers::BYTES_MAX};
+use super::{
+    gaps::index_of,
+    layers::{BYTES_MAX, key_cost},
+};
 use crate::base::time::Timestamp;
 use crate::storage::lsm::retention::{Provisional, Resolution, WriterSet};
 use std::{collections::BTreeMap, ops::RangeInclusive};
@@ -24,7 +27,7 @@ struct Written {
 }
 
 fn key_bytes(key: &[u8]) -> usize {
-    size_of::<Box<[u8]>>() + key.len()
+    size_of::<Box<[u8]>>() + key_cost(key.len())
 }
 
 impl Written {

@@ -5,8 +5,7 @@
 //! the runs are discarded.
 
 use super::index_gaps::{Chain, Gap, Moment, Reader, set_bound};
-use super::margin::{Margins, bound_of};
-use super::piles::Pile;
+use super::margin::{Margins, bound_of, origin_at};
 use super::progress::{Dead, Progress};
 use super::undecided::Condition;
 use super::{
@@ -16,7 +15,6 @@ use super::{
     trace::{Trace, WriteMark},
     watches::ROWS_MAX,
 };
-use crate::base::time::Timestamp;
 use crate::storage::lsm::{
     arena::Mark,
     head::{head_of, storage_of},
@@ -54,6 +52,8 @@ const SPARE_BYTES_MAX: usize = 8 << 10;
 pub struct Recorded {
     /// The entries of its runs.
     pub entries: u64,
+    /// Those, or the entries of the runs that it has discarded.
+    pub found: u64,
     /// Their index had no gaps.
     pub are_first: bool,
     /// It missed writes and had to discard runs among its first rows, which the next poll should not meet again.
@@ -111,8 +111,6 @@ pub struct Runs {
     met: Vec<Range<usize>>,
     /// See [`NextGap::Known`].
     before_next: Vec<u8>,
-    /// That of the current key, if `Survey::has_pile`.
-    pile: Pile,
 }
 
 /// Appends a bound, and returns its place.
@@ -129,12 +127,14 @@ impl Runs {
     }
 
     /// Whether a new run should begin with this key. A decision ends the whole gap of an undecided version, so other keys keep out of it.
-    fn breaks_at(&mut self, key: &[u8], is_undecided: bool, skipped: u64) -> bool {
+    fn breaks_at(&mut self, key: &[u8], is_undecided: bool, progress: Progress) -> bool {
         let differs = match self.dead.undecided {
             None => is_undecided,
-            Some(_) => !is_undecided && self.breaks < BREAKS_MAX && skipped >= self.undecided_at + LONG_RUN_ENTRIES,
+            Some(_) => {
+                !is_undecided && self.breaks < BREAKS_MAX && progress.skipped >= self.undecided_at + LONG_RUN_ENTRIES
+            }
         };
-        let breaks = differs && self.has_keys && self.has_room() && self.far != key;
+        let breaks = differs && self.has_keys && self.takes_run(progress) && self.far != key;
         self.breaks += u32::from(breaks && !is_undecided);
         breaks
     }
@@ -146,9 +146,7 @@ impl Runs {
         let entries = progress.skipped - self.skipped_before + u64::from(self.follows_gap && meets_gap);
         let saves_steps = entries > 1 || progress.found == 0 || self.follows_gap || meets_gap;
         let is_wanted = entries >= LONG_RUN_ENTRIES || progress.is_short() && saves_steps;
-        let fits_poll = || self.bounds.len() < POLL_BOUND_BYTES_MAX || self.finished.len() < KEPT_GAPS;
-        let has_room = self.has_room() || progress.found <= ROWS_MAX && fits_poll();
-        if is_wanted && start < end && has_room {
+        if is_wanted && start < end && self.takes_run(progress) {
             let [start, end] = [start, end].map(|bound| push_bound(&mut self.bounds, bound));
             let spanned = self.spanned.unwrap_or(0);
             let follows_row = self.finished.last().is_none_or(|last| last.rows < progress.found);
@@ -175,6 +173,11 @@ impl Runs {
 
     fn has_room(&self) -> bool {
         self.bounds.len() < BOUND_BYTES_MAX
+    }
+
+    fn takes_run(&self, progress: Progress) -> bool {
+        let fits_poll = || self.bounds.len() < POLL_BOUND_BYTES_MAX || self.finished.len() < KEPT_GAPS;
+        self.has_room() || progress.found <= ROWS_MAX && fits_poll()
     }
 
     fn gap_of(&self, run: &Run, reader: &Reader) -> Gap {
@@ -209,14 +212,15 @@ impl Runs {
 
 /// Records the dead key ranges that one cursor passes, and looks up the known ones.
 pub struct Survey {
-    reader: Reader,
+    pub reader: Reader,
     /// When the cursor was opened.
-    opened: WriteMark,
+    pub opened: WriteMark,
     forward: bool,
     is_in_run: bool,
     /// The cursor has met no entry and no gap yet.
     is_at_origin: bool,
-    has_pile: bool,
+    /// See [`Survey::is_at_single_key`].
+    is_at_single_key: bool,
     next_gap: NextGap,
     runs: Option<Box<Runs>>,
     pub spare: Rc<Spare>,
@@ -231,7 +235,7 @@ impl Survey {
             forward,
             is_in_run: false,
             is_at_origin: true,
-            has_pile: false,
+            is_at_single_key: false,
             next_gap: NextGap::None,
             runs: None,
             spare,
@@ -250,15 +254,28 @@ impl Survey {
             return None;
         }
         self.next_gap = NextGap::Unknown;
-        let far = gaps.follow_from(&bound_of(origin, self.forward)?, &self.reader, self.forward, |chain| {
-            progress.pass(&chain);
-            chain.far.to_vec()
-        })?;
-        let runs = self.runs.insert(self.spare.dead_runs());
-        set_bound(&mut runs.near, &far, false);
-        runs.begin(0, true, false);
-        (self.is_in_run, self.is_at_origin) = (true, false);
-        Some(std::mem::replace(origin, if self.forward { Bound::Included(far) } else { Bound::Excluded(far) }))
+        let is_in_gap = self.passes_gap_at(gaps, &bound_of(origin, self.forward)?, progress);
+        is_in_gap.then(|| std::mem::replace(origin, origin_at(self.target(), self.forward)))
+    }
+
+    /// Whether a cursor that is in no run begins in a gap if it goes on from this bound. If so, it must go on from [`Survey::target`].
+    #[inline]
+    pub fn passes_gap_at(&mut self, gaps: &Gaps, bound: &[u8], progress: &mut Progress) -> bool {
+        self.next_gap = NextGap::Unknown;
+        let pass = |chain: Chain<'_>| {
+            progress.jump(&chain);
+            let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
+            set_bound(&mut runs.near, chain.far, false);
+            runs.begin(progress.skipped, true, false);
+            (self.is_in_run, self.is_at_origin, self.is_at_single_key) = (true, false, chain.is_at_single_key);
+        };
+        gaps.follow_from(bound, &self.reader, self.forward, pass).is_some()
+    }
+
+    /// Whether only one key lies between [`Survey::target`] and the next gap, so that a lookup can replace the seek.
+    #[inline]
+    pub fn is_at_single_key(&self) -> bool {
+        self.is_at_single_key
     }
 
     /// The cursor passes a dead key. Going forward, [`Survey::stop_at`] may still take that back.
@@ -269,7 +286,7 @@ impl Survey {
         if !std::mem::replace(&mut self.is_in_run, true) {
             set_bound(&mut runs.near, key, !self.forward);
             runs.begin(progress.skipped, false, std::mem::take(&mut self.is_at_origin));
-        } else if runs.breaks_at(key, dead.undecided.is_some(), progress.skipped) {
+        } else if runs.breaks_at(key, dead.undecided.is_some(), progress) {
             set_bound(&mut runs.far, key, !self.forward);
             runs.finish(self.forward, progress, true);
             std::mem::swap(&mut runs.near, &mut runs.far);
@@ -354,7 +371,7 @@ impl Survey {
             if !is_met && progress.takes_margins() && runs.has_room() {
                 runs.met.push(push_bound(&mut runs.bounds, near.min(far)));
             }
-            self.next_gap = NextGap::Unknown;
+            (self.next_gap, self.is_at_single_key) = (NextGap::Unknown, chain.is_at_single_key);
             if self.is_in_run && !runs.has_room() {
                 return runs.span(&chain);
             }
@@ -367,47 +384,6 @@ impl Survey {
             set_bound(&mut runs.near, far, false);
             runs.begin(progress.skipped + 1, true, false);
         })
-    }
-
-    /// The cursor meets a version that it does not see, and that is not too new. If that lies in a known pile, this adds the pile to
-    /// `dead`, and returns the timestamp from which the cursor must go on.
-    pub fn pass_unseen(
-        &mut self,
-        gaps: &Gaps,
-        (key, version): (&[u8], Timestamp),
-        dead: &mut Dead,
-        progress: &mut Progress,
-    ) -> Option<Timestamp> {
-        if progress.found >= ROWS_MAX {
-            return None;
-        }
-        let pile = &mut self.runs.get_or_insert_with(|| self.spare.dead_runs()).pile;
-        if !std::mem::replace(&mut self.has_pile, true) {
-            *pile = Pile::default();
-        }
-        pile.add(Pile::of(version, *dead));
-        let known = gaps.piles.find(key, version, &self.reader)?;
-        pile.add(known);
-        dead.add(known.dead);
-        progress.pass_undecided(known.dead.undecided);
-        Some(if self.forward { Timestamp(known.oldest.0 - 1) } else { known.newest })
-    }
-
-    /// The versions that the cursor has just passed do not lie directly on a row.
-    #[inline]
-    pub fn drop_pile(&mut self) {
-        self.has_pile = false;
-    }
-
-    /// The versions that it has just passed lie directly on `base`, if that is known: a row, or a version that is too new.
-    #[inline]
-    pub fn end_pile(&mut self, key: &[u8], base: Option<Timestamp>, gaps: &Gaps) {
-        if std::mem::take(&mut self.has_pile)
-            && let Some((runs, base)) = self.runs.as_ref().zip(base)
-            && !gaps.trace.may_be_written(key, self.opened.last_write)
-        {
-            gaps.piles.add(key, runs.pile, base, &self.reader);
-        }
     }
 
     /// Forward: false if [`Survey::leaves_row`] need not be asked.
@@ -437,16 +413,15 @@ impl Survey {
                 return false;
             }
             let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
-            let Some(chain) = chain.filter(|chain| chain.is_met) else {
+            let Some(chain) = chain.filter(|chain| chain.is_met || chain.is_at_single_key) else {
                 set_bound(&mut runs.before_next, start.strip_suffix(&[0]).unwrap_or(start), false);
                 self.next_gap = NextGap::Known;
                 return false;
             };
             set_bound(&mut runs.near, chain.far, false);
             runs.begin(progress.skipped, true, false);
-            (self.is_in_run, self.next_gap) = (true, NextGap::Unknown);
-            progress.pass(&chain);
-            progress.jumps += 1;
+            (self.is_in_run, self.next_gap, self.is_at_single_key) = (true, NextGap::Unknown, chain.is_at_single_key);
+            progress.jump(&chain);
             true
         };
         is_short && gaps.may_have(key) && gaps.next_after(key, reader, look) == Some(true)
@@ -486,7 +461,7 @@ impl Survey {
         let margins = Margins { snapshot, state: self.reader.moment.state, spare: &self.spare };
         let margin = first.and_then(|first| margins.at_origin(origin, &first, self.forward));
         let has_margins = margin.is_some() || progress.takes_margins() && !runs.met.is_empty();
-        let mut recorded = Recorded::default();
+        let mut recorded = Recorded { found: entries, ..Recorded::default() };
         if entries >= NEW_ENTRIES_MIN || takes_small && (entries > 0 || has_margins) {
             if self.record(&mut runs, margin, gaps, &snapshot.active) {
                 if progress.takes_margins() {

@@ -1,32 +1,23 @@
 //! Tells the empty ranges of all transactions' buffers about the writes to their tree.
 
 use super::empty_ranges::Ranges;
-use super::eviction::RandomEviction;
 use super::gaps::{bit_of, index_of};
 use super::undecided::Undecided;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
-/// Each write to the tree searches those of all buffers, if its index is among them.
-const TRACKED_MAX: usize = 128;
-
-/// The empty ranges of all buffers of one tree.
+/// The empty ranges of all buffers of one tree. Each buffer bounds its own, and a write searches all those of its index.
 #[derive(Default)]
 pub struct TrackedRanges {
     /// Each with its index.
     all: RefCell<Vec<(u64, Weak<RefCell<Ranges>>)>>,
     /// Has the bit of each of those indexes.
     filter: Cell<u64>,
-    eviction: RandomEviction,
 }
 
 impl TrackedRanges {
     pub fn track(&self, ranges: Ranges) -> Rc<RefCell<Ranges>> {
         self.visit(|_| false, |_| ());
-        if self.all.borrow().len() >= TRACKED_MAX {
-            let (_, evicted) = self.all.borrow_mut().remove(self.eviction.next_of(TRACKED_MAX));
-            evicted.upgrade().inspect(|evicted| evicted.borrow_mut().drop_all());
-        }
         let (index, ranges) = (ranges.index, Rc::new(RefCell::new(ranges)));
         self.all.borrow_mut().push((index, Rc::downgrade(&ranges)));
         self.filter.update(|filter| filter | bit_of(index));

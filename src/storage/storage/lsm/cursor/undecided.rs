@@ -30,6 +30,11 @@ impl Own {
     pub fn first(&self, kept: usize) -> Own {
         Own { versions: self.versions[..kept].into(), writer: self.writer }
     }
+
+    /// Those that are older than a version.
+    pub fn before(&self, version: Timestamp) -> Own {
+        self.first(self.versions.partition_point(|own| *own < version))
+    }
 }
 
 /// Provisional versions that were open when a scan passed them.

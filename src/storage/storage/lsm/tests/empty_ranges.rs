@@ -76,20 +76,12 @@ fn a_large_spill_between_the_ranges_stops_searching_them() {
 }
 
 #[test]
-fn the_ranges_of_a_tree_are_bounded() {
+fn every_buffer_keeps_the_ranges_that_it_uses_within_its_own_bounds() {
     simulated(|env| async move {
         let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        // Two transactions too many poll in turns, and find their ranges again when those were evicted.
-        let (mut all, mut misses) = (Vec::from_iter((0..130).map(|_| ranges_of(&lsm, &[0..5, 6..30_000]))), 0);
-        for place in (0..10).flat_map(|_| 0..130) {
-            if !has(&all[place], 1, &lsm) {
-                misses += 1;
-                all[place].add((row_key(1, 0)..row_key(1, 5), 2), &reader(), WriteMark::now(&lsm), &lsm);
-            }
-        }
-        assert!((20..100).contains(&misses), "{misses} of 1,300 polls");
+        let mut all = Vec::from_iter((0..200).map(|_| ranges_of(&lsm, &[0..5, 6..30_000])));
         write_rows(&lsm, 1, 2..3, Some(b"job"), 5);
-        assert_eq!([1, 2].map(|row| all.iter().filter(|ranges| has(ranges, row, &lsm)).count()), [128, 0]);
+        assert_eq!([1, 2].map(|row| all.iter().filter(|ranges| has(ranges, row, &lsm)).count()), [200, 0]);
 
         all = Vec::from([0..5, 0..5, 30_000..30_005].map(|first| ranges_of(&lsm, &[first, 30_010..30_015])));
         for rows in [20_000..25_000, 25_000..30_000] {

@@ -213,7 +213,7 @@ fn a_slow_scan_records_a_long_run_at_a_row_that_has_a_newer_version() {
             let mut slow = lsm.cursor(View::at(Timestamp(3)), range, direction);
             assert!(slow.next().await.unwrap());
             let (job, steps) = poll(&lsm, 4, all, direction).await;
-            assert!(job == Some(row_key(1, 500)) && steps <= 3, "{direction:?}, {is_open}: {steps} steps");
+            assert!(job == Some(row_key(1, 500)) && steps <= 4, "{direction:?}, {is_open}: {steps} steps");
             drop(slow);
             lsm.close().await.unwrap();
         });

@@ -14,6 +14,7 @@ mod golden;
 mod hints;
 mod long;
 mod lookaheads;
+mod lookups;
 mod memory;
 mod model;
 mod newest_many;

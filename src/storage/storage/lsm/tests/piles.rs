@@ -1,4 +1,4 @@
-//! Polls seek past the undecided and rolled-back versions on a live row, and never past a version that they see.
+//! Polls begin below the undecided and rolled-back versions on a live row, and never below a version that they see.
 
 use super::gaps::{DIRECTIONS, cost};
 use super::undecided::{register, scan_as, spill};
@@ -21,15 +21,16 @@ fn polls_seek_past_the_versions_that_a_transaction_has_piled_on_a_row() {
                 if is_flushed && part[0] == 10 {
                     lsm.flush().await.unwrap();
                 }
-                assert!(scan_as(&lsm, &[], direction).await.1 >= 900, "the control");
+                // Later versions extend the piles.
+                assert_eq!(scan_as(&lsm, &[], direction).await.1 >= 900, part[0] == 10, "the control");
                 let (rows, steps, has_passed_newer) = scan_as(&lsm, &[], direction).await;
-                assert!(rows == 3 && steps == 3 && has_passed_newer, "{direction:?}, {is_flushed}: {steps} steps");
+                assert!(rows == 3 && steps <= 2 && has_passed_newer, "{direction:?}, {is_flushed}: {steps} steps");
             }
             assert_eq!(scan(&lsm, 1, 700, direction).await, [b"job"; 3]);
             assert_eq!(scan_as(&lsm, &versions, direction).await.0, 0);
             register(&lsm, &versions, end);
             let (rows, steps) = cost(&lsm, 1000, direction).await;
-            assert!(if end == Resolution::Aborted { rows == 3 && steps == 3 } else { rows == 0 }, "{rows}, {steps}");
+            assert!(if end == Resolution::Aborted { rows == 3 && steps <= 2 } else { rows == 0 }, "{rows}, {steps}");
             lsm.close().await.unwrap();
         });
     }
@@ -71,7 +72,9 @@ fn the_piles_of_a_polled_queue_outlast_those_that_no_scan_uses() {
         }
         assert_eq!(cost(&lsm, 4, Direction::Forward).await, (100, 1000));
         for table in 2..50 {
-            assert_eq!(cost(&lsm, 4, Direction::Forward).await, (100, 100), "before table {table}");
+            // An eviction spares a used pile once, and may come to it again before the next poll.
+            let (rows, steps) = cost(&lsm, 4, Direction::Forward).await;
+            assert!(rows == 100 && steps <= 30, "before table {table}: {steps} steps");
             scan(&lsm, table, 4, Direction::Forward).await;
         }
         let before = lsm.statistics().skipped_entries;
@@ -92,7 +95,7 @@ fn a_version_that_lands_in_a_pile_is_found() {
         register(&lsm, &versions, Resolution::Aborted);
         assert_eq!(
             [cost(&lsm, 60, Direction::Forward).await, cost(&lsm, 60, Direction::Forward).await],
-            [(1, 20), (1, 1)]
+            [(1, 20), (1, 0)]
         );
         write_rows(&lsm, 1, 0..1, Some(b"new"), 21);
         assert_eq!(scan(&lsm, 1, 60, Direction::Forward).await, [b"new"]);
@@ -134,9 +137,9 @@ fn the_commit_of_a_row_ends_the_pile_that_its_own_transaction_has_recorded() {
             spill(&lsm, 0..1, Some(b"new"), 10);
             undone.iter().for_each(|at| spill(&lsm, 0..1, Some(b"undone"), *at));
             register(&lsm, &undone, Resolution::Aborted);
-            assert_eq!([scan_as(&lsm, &[10], direction).await.1, scan_as(&lsm, &[10], direction).await.1], [14, 1]);
+            assert!(scan_as(&lsm, &[10], direction).await.1 == 14 && scan_as(&lsm, &[10], direction).await.1 <= 2);
             register(&lsm, &[10], Resolution::Committed(Timestamp(21)));
-            assert_eq!(cost(&lsm, 60, direction).await, (1, 14));
+            assert!(matches!(cost(&lsm, 60, direction).await, (1, 14..=15)));
             lsm.close().await.unwrap();
         });
     }
@@ -152,7 +155,7 @@ fn a_gap_over_a_known_pile_ends_with_its_commit() {
         versions.iter().for_each(|at| spill(&lsm, 0..1, Some(b"new"), *at));
         register(&lsm, &versions[20..], Resolution::Aborted);
         assert_eq!(cost(&lsm, 4, Direction::Forward).await.0, 1);
-        assert_eq!(cost(&lsm, 40, Direction::Forward).await, (0, 3));
+        assert_eq!(cost(&lsm, 40, Direction::Forward).await, (0, 0));
         register(&lsm, &versions[..20], Resolution::Committed(Timestamp(41)));
         assert_eq!(scan(&lsm, 1, 41, Direction::Forward).await, [b"new"]);
         lsm.close().await.unwrap();

@@ -279,45 +279,6 @@ fn transactions_with_gaps_of_their_own_evict_none_of_the_others() {
     });
 }
 
-/// They have spilled elsewhere and polled once, before the last transaction deleted its own inserts.
-#[test]
-fn idle_transactions_leave_a_layer_for_one_that_needs_it() {
-    simulated(|env| async move {
-        let lsm = purged_queue(&env).await;
-        register(&lsm, &Vec::from_iter(10..40), Resolution::Open);
-        for idle in 10..40 {
-            scan_as(&lsm, &[idle], Direction::Forward).await;
-        }
-        spill(&lsm, (1..2000).step_by(2), Some(b"job"), 50);
-        spill(&lsm, (1..2000).step_by(2), None, 51);
-        assert!(scan_as(&lsm, &[50, 51], Direction::Forward).await.1 >= 2000, "the control");
-        for own in [&[][..], &[50, 51], &[]] {
-            let (rows, steps, _) = scan_as(&lsm, own, Direction::Forward).await;
-            assert!(rows == 1 && steps <= 2, "{own:?}: {steps} steps");
-        }
-        lsm.close().await.unwrap();
-    });
-}
-
-/// The layers of a tree are bounded, and those of ended transactions make room.
-#[test]
-fn only_twenty_open_transactions_have_gaps_of_their_own() {
-    simulated(|env| async move {
-        let lsm = purged_queue(&env).await;
-        [10, 90].into_iter().for_each(|version| spill(&lsm, (1..2000).step_by(2), Some(b"job"), version));
-        register(&lsm, &Vec::from_iter(11..33), Resolution::Open);
-        for (first, expected) in [(11, 2), (13, 0)] {
-            register(&lsm, &Vec::from_iter(11..first), Resolution::Aborted);
-            let mut misses = 0;
-            for (round, own) in (0..2).flat_map(|round| (first..33).map(move |own| (round, own))) {
-                misses += u32::from(scan_as(&lsm, &[own], Direction::Forward).await.1 > 100 && round == 1);
-            }
-            assert_eq!(misses, expected);
-        }
-        lsm.close().await.unwrap();
-    });
-}
-
 /// A load has one version for all its parts, and the first goes to another table.
 #[test]
 fn a_transaction_sees_what_it_loads_into_a_gap_that_has_served_it() {

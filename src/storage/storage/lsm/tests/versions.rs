@@ -7,6 +7,8 @@ use crate::storage::lsm::{Direction, Options};
 
 #[test]
 fn the_old_versions_in_an_sstable_cost_one_step() {
+    // The rows of a shorter scan would be looked up.
+    const ROWS: u64 = 130;
     let shapes = [(1, 4000, 1), (4, 4000, 1), (16, 4000, 1), (4, 200, 1), (4, 4000, 2), (4, 200, 2)];
     for ((restart_interval, block_bytes, sstables), versions) in
         shapes.into_iter().flat_map(|shape| [2_u64, 3, 8, 9, 300].map(|versions| (shape, versions)))
@@ -15,22 +17,22 @@ fn the_old_versions_in_an_sstable_cost_one_step() {
             let lsm = open(&env, &Options { restart_interval, block_bytes, ..Options::new("/lsm", 64 << 20) }).await;
             let last: u64 = sstables * versions;
             for at in 1..=last {
-                write_rows(&lsm, 1, 0..24, Some(&at.to_be_bytes()), at);
+                write_rows(&lsm, 1, 0..ROWS, Some(&at.to_be_bytes()), at);
                 if at % versions == 0 {
                     lsm.flush().await.unwrap();
                 }
             }
             for direction in DIRECTIONS {
                 for at in [1, 2, last / 2, last - 1, last] {
-                    assert_eq!(scan(&lsm, 1, at, direction).await, vec![at.to_be_bytes(); 24]);
+                    assert_eq!(scan(&lsm, 1, at, direction).await, vec![at.to_be_bytes(); ROWS as usize]);
                 }
                 // A descending scan meets the oldest version of each SSTable, and then its newest.
                 let steps = if direction == Direction::Forward { sstables } else { 2 * sstables - 1 };
                 let case = (restart_interval, block_bytes, sstables, versions, direction);
                 // Some of its rows span two index blocks.
-                let more = if direction == Direction::Backward && block_bytes == 200 { 6 } else { 0 };
+                let more = if direction == Direction::Backward && block_bytes == 200 { ROWS / 4 } else { 0 };
                 let (_, found) = cost(&lsm, last, direction).await;
-                assert!((24 * steps..=24 * steps + more).contains(&found), "{case:?}: {found} steps");
+                assert!((ROWS * steps..=ROWS * steps + more).contains(&found), "{case:?}: {found} steps");
             }
             lsm.close().await.unwrap();
         });
