@@ -40,6 +40,7 @@ use crate::{
         program::covered::Covered,
         record::RecordReader,
     },
+    storage::lsm::Purpose,
     txn::{Look, ReadView, Scan, Snapshot},
 };
 use std::{ops::Bound, sync::Arc};
@@ -72,6 +73,7 @@ pub struct Source {
     keyspace: Arc<Keyspace>,
     row_keyspace: Option<Arc<Keyspace>>,
     view: ReadView,
+    pub(super) purpose: Purpose,
     context: Arc<Context>,
     has_ranges: bool,
     is_ownership_checked: bool,
@@ -137,6 +139,7 @@ impl Source {
             keyspace,
             row_keyspace,
             view,
+            purpose: if (2..BATCH_ROWS).contains(&plan.first_rows) { Purpose::Page } else { Purpose::Scan },
             parts,
             context: context.clone(),
             has_ranges: false,
@@ -186,8 +189,7 @@ impl Source {
         match &mut self.points {
             None => {
                 self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
-                (self.position.skip, self.position.unread) = (skip, self.unread);
-                self.position.is_page = (2..BATCH_ROWS).contains(&self.plan.first_rows);
+                (self.position.skip, self.position.unread, self.position.purpose) = (skip, self.unread, self.purpose);
                 self.position.range_entries_max = most.and_then(|most| usize::try_from(most.as_integer()?).ok());
             }
             Some(points) => points.extend(ranges.into_iter().rev().filter_map(|(part, (start, _))| match start {

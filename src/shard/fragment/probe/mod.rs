@@ -38,7 +38,7 @@ use crate::{
         calls::{FragmentReply, Probe},
         probe::{RANGES_MAX, ranges, with_snapshot},
     },
-    storage::lsm::{Direction, Step},
+    storage::lsm::{Direction, Purpose, Step},
     txn::{Broken, Failure, ReadView},
 };
 use reply::Reply;
@@ -219,7 +219,7 @@ fn read_at_once(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec
         }
         let mut cursor = transactions.try_cursor(&call.view, range, direction);
         let cursor = cursor.as_mut().ok_or(Halt::Waits)?;
-        cursor.set_page(is_page(call));
+        cursor.set_purpose(purpose(call));
         while !reply.is_full() {
             match cursor.try_next()? {
                 Step::Entry if reply.seen < ENTRIES_AT_ONCE_MAX => {
@@ -249,7 +249,7 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
     }
     let (mut position, mut reply) =
         (Position::new(ranges, true, call.reverse), Reply::new(layout, call, must_be_latest));
-    (position.unread, position.is_page) = (unread(call), is_page(call));
+    (position.unread, position.purpose) = (unread(call), purpose(call));
     while !reply.is_full() && position.advance(parts, call.view).await? {
         // The read of a row may wait for a commit.
         position.release_permit();
@@ -272,6 +272,11 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
 #[inline]
 fn is_page(call: &Probe) -> bool {
     (2..=PAGE_ENTRIES_MAX).contains(&(call.limit as usize))
+}
+
+#[inline]
+fn purpose(call: &Probe) -> Purpose {
+    if is_page(call) { Purpose::Page } else { Purpose::Scan }
 }
 
 /// The columns whose long values the caller does not need.

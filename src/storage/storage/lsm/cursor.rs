@@ -69,6 +69,18 @@ pub enum Step {
     End,
 }
 
+/// What the reader of a cursor is doing. It decides what the cursor records for later scans, and never changes its rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Purpose {
+    /// Any other scan.
+    #[default]
+    Scan,
+    /// It wants only the first rows of the range, as the poll of a queue does.
+    Page,
+    /// It repeats a transaction's scan to compare two snapshots. Each lock may repeat all earlier scans of the transaction.
+    Validation,
+}
+
 /// See the module.
 pub struct Cursor {
     scan: Scanner,
@@ -112,15 +124,15 @@ impl Cursor {
         self.scan.cleanup.skipped_total.update(|total| total + 1);
     }
 
-    /// Tells whether its reader wants only the first rows of the range, as the poll of a queue does.
+    /// Precedes its first step.
     #[inline]
-    pub fn set_page(&mut self, is_page: bool) {
-        self.scan.is_page = is_page;
+    pub fn set_purpose(&mut self, purpose: Purpose) {
+        self.scan.purpose = purpose;
     }
 
-    /// See [`Cursor::set_page`].
-    pub fn is_page(&self) -> bool {
-        self.scan.is_page
+    /// See [`Purpose`].
+    pub fn purpose(&self) -> Purpose {
+        self.scan.purpose
     }
 
     /// Goes to the next entry. The fast path: no await, no allocation.

@@ -82,3 +82,25 @@ fn polls_take_few_steps_for_a_hundred_jobs_that_an_idle_transaction_has_spilled(
         });
     }
 }
+
+/// Each lock moves the snapshot, and for that repeats all earlier polls of the transaction at two snapshots.
+#[test]
+fn the_polls_of_one_transaction_do_not_add_up_in_its_validations() {
+    const FEW: &str = "UPDATE job SET state = 1 WHERE id % 30 = 0";
+    with_queue(&[ADJACENT[0], FEW, "CREATE TABLE other (id INT PRIMARY KEY)"], async |queue| {
+        let (mut other, mut all_steps) = (queue.meter.session(0, 0), 0);
+        queue.run("BEGIN ISOLATION LEVEL REPEATABLE READ; INSERT INTO other VALUES (0)").await;
+        for job in 1..=30 {
+            ask(&mut other, &format!("INSERT INTO other VALUES ({job})")).await.unwrap();
+            let next = format!("SELECT id FROM job WHERE rank = {} LIMIT 1 FOR UPDATE SKIP LOCKED", 5 * job);
+            let (result, steps) = queue.run(&next).await;
+            assert!(result.ends_with("SELECT 1") && steps <= STEPS_MAX, "{job}: {result}, {steps} steps");
+            all_steps += steps;
+        }
+        assert!(all_steps >= 16, "the control: the first poll meets the old versions");
+        assert!(
+            queue.run("SELECT id FROM other").await.0.ends_with("SELECT 31"),
+            "the control: the snapshot has moved"
+        );
+    });
+}

@@ -7,7 +7,7 @@
 
 use super::{
     gaps::{bit_of, index_of},
-    layers::BYTES_MAX,
+    layers::{BYTES_MAX, key_cost},
     spilled_keys::{Decisions, kept_by_rollback},
 };
 use crate::base::{ids::StorageId, time::Timestamp};
@@ -132,8 +132,9 @@ impl RowList {
 
     fn bytes(&self) -> usize {
         let (Rows { bytes, rows }, puts) = (&self.rows, &self.tracked.puts[..]);
-        let keys = puts.iter().flat_map(|(_, key)| key).chain([&self.range.start, &self.range.end, bytes]);
-        size_of::<RowList>() + size_of_val(&rows[..]) + size_of_val(puts) + keys.map(Vec::len).sum::<usize>()
+        let keys = puts.iter().flat_map(|(_, key)| key).chain([&self.range.start, &self.range.end]);
+        let listed = size_of_val(&rows[..]) + rows.len() * key_cost(bytes.len().div_ceil(rows.len().max(1)));
+        size_of::<RowList>() + listed + size_of_val(puts) + keys.map(|key| key_cost(key.len())).sum::<usize>()
     }
 
     /// Whether a reader of its snapshot sees the same provisional versions, apart from later ones whose keys are known.

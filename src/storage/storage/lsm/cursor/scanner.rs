@@ -1,6 +1,7 @@
 //! The state that a cursor has in either direction: its sources and its view, and what it learns of the tree on its way.
 
 use super::{
+    Purpose,
     gaps::index_at,
     index_gaps::key_at,
     listing::Listing,
@@ -66,7 +67,7 @@ pub struct Scanner {
     pub pause_at: u64,
     pub direction: Direction,
     pub ended: bool,
-    pub is_page: bool,
+    pub purpose: Purpose,
     is_repeated: bool,
     /// The current key may have a version that is too new for the view, so it belongs in no gap.
     pub is_changing: bool,
@@ -133,7 +134,7 @@ impl Scanner {
             is_changing: false,
             direction,
             ended: false,
-            is_page: false,
+            purpose: Purpose::Scan,
             is_repeated,
             last_key: Vec::new(),
             shown_key,
@@ -258,7 +259,7 @@ impl Scanner {
         let (gaps, forward) = (&self.cleanup.gaps, self.direction == Direction::Forward);
         let near = bound_of(&self.origin, forward)?;
         let steps = self.progress.avoidable().saturating_sub(in_runs + self.lookups.as_ref().map_or(0, |it| it.steps));
-        if !tiling::is_due(steps, self.progress.found, self.is_poll()) || !self.is_current() {
+        if !tiling::is_due(steps, self.progress.found, self.purpose, self.is_repeated) || !self.is_current() {
             return None;
         }
         // Scans at random places would fill the tree with margins that no scan meets again.
@@ -279,9 +280,9 @@ impl Scanner {
         Some(tiling.cover(if forward { (&near, &far) } else { (&far, &near) }, steps))
     }
 
-    /// Whether its reader wants only the first rows, or may repeat the scan to validate it.
+    /// Whether its reader wants only the first rows, or validates the scan now or later.
     fn is_poll(&self) -> bool {
-        self.is_page || self.is_repeated
+        self.purpose != Purpose::Scan || self.is_repeated
     }
 
     #[inline(never)]
@@ -315,7 +316,8 @@ impl Scanner {
             let steps = self.tile(recorded.as_ref().map_or(0, |recorded| recorded.found));
             self.cleanup.skipped_total.update(|total| total + steps.unwrap_or(0));
         }
-        let report = Report { progress, recorded, origin: key_of(&self.origin), is_page: self.is_page };
+        let is_page = self.purpose == Purpose::Page;
+        let report = Report { progress, recorded, origin: key_of(&self.origin), is_page };
         report.send(&self.cleanup, || self.scan());
     }
 }

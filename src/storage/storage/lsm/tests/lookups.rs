@@ -6,7 +6,7 @@ use super::{open, row_key, simulated};
 use crate::base::{ids::TransactionId, time::Timestamp};
 use crate::env::Env;
 use crate::storage::log::LogPosition;
-use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View};
+use crate::storage::lsm::{Direction, Lsm, Options, Purpose, Resolution, View};
 use std::ops::Bound;
 
 const JOBS: u64 = 128;
@@ -16,7 +16,7 @@ struct Queue {
     lsm: Lsm,
     spacing: u64,
     padding: usize,
-    is_page: bool,
+    purpose: Purpose,
 }
 
 /// What a poll has found.
@@ -31,7 +31,7 @@ struct Polled {
 impl Queue {
     /// Each job has two versions in each of two SSTables and in the memtable. The newest is 9.
     async fn new(env: &Env, options: &Options, spacing: u64, padding: usize) -> Queue {
-        let queue = Queue { lsm: open(env, options).await, spacing, padding, is_page: true };
+        let queue = Queue { lsm: open(env, options).await, spacing, padding, purpose: Purpose::Page };
         let all = 1..(JOBS + 1) * spacing;
         queue.write(all.clone(), true, 2);
         queue.write(all.filter(|row| row % spacing > 0), false, 3);
@@ -76,7 +76,7 @@ impl Queue {
         let (before, all) = (self.lsm.statistics().skipped_entries, index_of(&row_key(1, 0)));
         let view = View { snapshot: Timestamp(snapshot), own: own.iter().copied().map(Timestamp).collect() };
         let mut cursor = self.lsm.cursor(view, (Bound::Included(all.start), Bound::Excluded(all.end)), direction);
-        cursor.set_page(self.is_page);
+        cursor.set_purpose(self.purpose);
         let (mut rows, mut versions) = (0, (u64::MAX, 0));
         while cursor.next().await.unwrap() {
             let at = u64::from_be_bytes(cursor.value().try_into().unwrap());
@@ -184,7 +184,7 @@ fn new_rows_in_the_margins_leave_the_jobs_enclosed() {
     for direction in DIRECTIONS {
         simulated(|env| async move {
             let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-            let queue = Queue { lsm, spacing: 10, padding: 0, is_page: true };
+            let queue = Queue { lsm, spacing: 10, padding: 0, purpose: Purpose::Page };
             (2..5).for_each(|at| queue.write(queue.jobs().take(60), true, at));
             assert!(queue.poll(4, &[], direction).await.steps >= 60, "the control");
             queue.write(queue.jobs().take(60).skip(1).map(|job| job - 5), true, 5);
@@ -197,7 +197,7 @@ fn new_rows_in_the_margins_leave_the_jobs_enclosed() {
 fn a_scan_that_is_no_poll_keeps_one_step_for_each_row() {
     simulated(|env| async move {
         let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        let queue = Queue { lsm, spacing: 1, padding: 0, is_page: false };
+        let queue = Queue { lsm, spacing: 1, padding: 0, purpose: Purpose::Scan };
         (2..5).for_each(|at| queue.write(queue.jobs().take(if at == 2 { 128 } else { 100 }), true, at));
         for _ in 0..2 {
             assert!((100..=JOBS).contains(&queue.poll(4, &[], Direction::Forward).await.steps));
@@ -210,11 +210,25 @@ fn a_scan_that_is_no_poll_keeps_one_step_for_each_row() {
 }
 
 #[test]
+fn a_validation_keeps_no_step_and_a_page_a_few() {
+    for (purpose, later_steps) in [(Purpose::Page, 10), (Purpose::Validation, 0)] {
+        simulated(move |env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            let queue = Queue { lsm, spacing: 1, padding: 0, purpose };
+            queue.write(queue.jobs(), true, 2);
+            queue.write(queue.jobs().take(10), true, 3);
+            assert!(queue.poll(3, &[], Direction::Forward).await.steps >= 10, "the control");
+            assert_eq!(queue.poll(3, &[], Direction::Forward).await.steps, later_steps, "{purpose:?}");
+        });
+    }
+}
+
+#[test]
 fn lookups_read_their_blocks_through_a_cache_that_keeps_nothing() {
     for direction in DIRECTIONS {
         simulated(|env| async move {
             let lsm = open(&env, &Options { cache_bytes: 0, ..Options::new("/lsm", 64 << 20) }).await;
-            let queue = Queue { lsm, spacing: 1, padding: 0, is_page: true };
+            let queue = Queue { lsm, spacing: 1, padding: 0, purpose: Purpose::Page };
             (2..5).for_each(|at| queue.write(queue.jobs(), true, at));
             queue.spill(queue.jobs(), true, &[5]);
             queue.poll(9, &[], direction).await;
@@ -228,12 +242,12 @@ fn lookups_read_their_blocks_through_a_cache_that_keeps_nothing() {
 fn pages_at_random_places_stop_tiling_when_their_index_is_crowded() {
     simulated(|env| async move {
         let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        let queue = Queue { lsm, spacing: 1, padding: 0, is_page: true };
+        let queue = Queue { lsm, spacing: 1, padding: 0, purpose: Purpose::Page };
         (2..4).for_each(|at| queue.write(0..5000, true, at));
         for first in (0..5000).step_by(25) {
             let range = (Bound::Included(queue.key(first)), Bound::Excluded(queue.key(first + 20)));
             let mut cursor = queue.lsm.cursor(View::at(Timestamp(3)), range, Direction::Forward);
-            cursor.set_page(true);
+            cursor.set_purpose(Purpose::Page);
             while cursor.next().await.unwrap() {}
         }
         let index = u64::from_be_bytes(row_key(1, 0)[..8].try_into().unwrap());
