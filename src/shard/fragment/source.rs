@@ -40,7 +40,7 @@ use crate::{
         program::covered::Covered,
         record::RecordReader,
     },
-    storage::lsm::Purpose,
+    storage::lsm::{Purpose, Usage},
     txn::{Look, ReadView, Scan, Snapshot},
 };
 use std::{ops::Bound, sync::Arc};
@@ -189,7 +189,8 @@ impl Source {
         match &mut self.points {
             None => {
                 self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
-                (self.position.skip, self.position.unread, self.position.purpose) = (skip, self.unread, self.purpose);
+                (self.position.skip, self.position.unread) = (skip, self.unread);
+                self.position.usage = Usage::new(self.purpose, self.keyspace.tablets().len());
                 self.position.range_entries_max = most.and_then(|most| usize::try_from(most.as_integer()?).ok());
             }
             Some(points) => points.extend(ranges.into_iter().rev().filter_map(|(part, (start, _))| match start {

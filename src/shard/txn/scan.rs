@@ -14,7 +14,7 @@ use crate::{
         time::Timestamp,
     },
     error::Error,
-    storage::lsm::{self, Cursor, Direction, Joiner, Purpose, View, segment::Segment},
+    storage::lsm::{self, Cursor, Direction, Joiner, Usage, View, segment::Segment},
 };
 use std::{cmp::Ordering, ops::Bound};
 
@@ -206,10 +206,10 @@ impl Scan {
         if self.overlay.is_some() || self.joiner.is_some() { self.try_next_whole() } else { self.try_next_stored() }
     }
 
-    /// See [`Cursor::set_purpose`].
+    /// See [`Cursor::set_usage`].
     #[inline]
-    pub(crate) fn set_purpose(&mut self, purpose: Purpose) {
-        self.cursor.set_purpose(purpose);
+    pub(crate) fn set_usage(&mut self, usage: Usage) {
+        self.cursor.set_usage(usage);
     }
 
     /// Declares the columns that the reader does not decode, before the first step. Their long values are not read.
@@ -463,9 +463,9 @@ impl Scan {
         if is_empty_range((low, high)) {
             self.at = At::End;
         } else {
-            let (range, purpose) = ((low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec)), self.cursor.purpose());
+            let (range, usage) = ((low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec)), self.cursor.usage());
             self.cursor = self.transactions.0.lsm.cursor_for((view, self.view.is_repeated), range, self.direction);
-            self.cursor.set_purpose(purpose);
+            self.cursor.set_usage(usage.rest());
             self.open_joiner();
             self.at = At::Behind;
         }

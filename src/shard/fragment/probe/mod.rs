@@ -38,7 +38,7 @@ use crate::{
         calls::{FragmentReply, Probe},
         probe::{RANGES_MAX, ranges, with_snapshot},
     },
-    storage::lsm::{Direction, Purpose, Step},
+    storage::lsm::{Direction, Purpose, Step, Usage},
     txn::{Broken, Failure, ReadView},
 };
 use reply::Reply;
@@ -209,7 +209,7 @@ fn read_at_once(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec
     let must_be_latest = must_be_latest(&part.tablet.fragments, call);
     at_once(pin!(check_part(part, layout, call, must_be_latest)))??;
     let (part, mut reply) = (&*part, Reply::new(layout, call, must_be_latest));
-    let transactions = &part.tablet.transactions;
+    let (transactions, mut usage) = (&part.tablet.transactions, usage_of(call, layout));
     let direction = if call.reverse { Direction::Backward } else { Direction::Forward };
     layout.each_range(call, &part.positions, &mut |range| {
         if reply.is_full() {
@@ -219,7 +219,7 @@ fn read_at_once(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec
         }
         let mut cursor = transactions.try_cursor(&call.view, range, direction);
         let cursor = cursor.as_mut().ok_or(Halt::Waits)?;
-        cursor.set_purpose(purpose(call));
+        cursor.set_usage(usage.take());
         while !reply.is_full() {
             match cursor.try_next()? {
                 Step::Entry if reply.seen < ENTRIES_AT_ONCE_MAX => {
@@ -249,7 +249,7 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
     }
     let (mut position, mut reply) =
         (Position::new(ranges, true, call.reverse), Reply::new(layout, call, must_be_latest));
-    (position.unread, position.purpose) = (unread(call), purpose(call));
+    (position.unread, position.usage) = (unread(call), usage_of(call, layout));
     while !reply.is_full() && position.advance(parts, call.view).await? {
         // The read of a row may wait for a commit.
         position.release_permit();
@@ -275,8 +275,8 @@ fn is_page(call: &Probe) -> bool {
 }
 
 #[inline]
-fn purpose(call: &Probe) -> Purpose {
-    if is_page(call) { Purpose::Page } else { Purpose::Scan }
+fn usage_of(call: &Probe, layout: Layout<'_>) -> Usage {
+    Usage::new(if is_page(call) { Purpose::Page } else { Purpose::Scan }, layout.entries.tablets().len())
 }
 
 /// The columns whose long values the caller does not need.

@@ -35,6 +35,7 @@ mod tiling;
 mod trace;
 mod tracked_ranges;
 mod undecided;
+mod usage;
 mod watches;
 
 pub use empty_ranges::{EmptyRanges, Readers, Unseen};
@@ -44,6 +45,7 @@ pub(super) use sources::merge_of;
 pub use sources::{Direction, Range};
 pub use survey::Runs;
 pub use trace::WriteMark;
+pub use usage::{Purpose, Usage};
 pub use watches::Watches;
 
 use super::engine::Engine;
@@ -67,18 +69,6 @@ pub enum Step {
     Load,
     /// There are no more entries.
     End,
-}
-
-/// What the reader of a cursor is doing. It decides what the cursor records for later scans, and never changes its rows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Purpose {
-    /// Any other scan.
-    #[default]
-    Scan,
-    /// It wants only the first rows of the range, as the poll of a queue does.
-    Page,
-    /// It repeats a transaction's scan to compare two snapshots. Each lock may repeat all earlier scans of the transaction.
-    Validation,
 }
 
 /// See the module.
@@ -126,13 +116,13 @@ impl Cursor {
 
     /// Precedes its first step.
     #[inline]
-    pub fn set_purpose(&mut self, purpose: Purpose) {
-        self.scan.purpose = purpose;
+    pub fn set_usage(&mut self, usage: Usage) {
+        self.scan.usage = usage;
     }
 
-    /// See [`Purpose`].
-    pub fn purpose(&self) -> Purpose {
-        self.scan.purpose
+    /// See [`Usage`].
+    pub fn usage(&self) -> Usage {
+        self.scan.usage
     }
 
     /// Goes to the next entry. The fast path: no await, no allocation.

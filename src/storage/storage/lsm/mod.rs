@@ -70,7 +70,7 @@ mod writer;
 
 pub use bulk::{Bulk, BulkRow, Installed, Look};
 pub use changes::{CommittedVersion, VersionCursor, VersionPage, VersionQuery, VersionReader, VersionSource};
-pub use cursor::{Cursor, Direction, EmptyRanges, Purpose, Range, Readers, Step, Unseen, WriteMark};
+pub use cursor::{Cursor, Direction, EmptyRanges, Purpose, Range, Readers, Step, Unseen, Usage, WriteMark};
 pub use deleted::DeletedRange;
 pub use file::{OnDamage, Table};
 pub use image::{Arriving, Image, Imaging, clear, is_tree};

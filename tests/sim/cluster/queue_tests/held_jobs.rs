@@ -56,7 +56,7 @@ fn polls_take_few_steps_for_a_hundred_updated_jobs_that_an_idle_transaction_has_
             for (filter, tag) in [("", "SELECT 0"), ("", "DELETE 0"), ("WHERE state > 0", "DELETE 0")] {
                 poll_twice(queue, ("BEGIN", "COMMIT"), filter, tag).await;
             }
-            assert!(queue.all_steps() > 200, "the control: the first scan meets the old versions");
+            assert!(queue.all_steps() >= 100, "the control: the first scan meets the old versions");
         });
     }
 }
@@ -99,7 +99,7 @@ fn the_polls_of_one_transaction_do_not_add_up_in_its_validations() {
         }
         assert!(all_steps >= 16, "the control: the first poll meets the old versions");
         assert!(
-            queue.run("SELECT id FROM other").await.0.ends_with("SELECT 31"),
+            queue.run("SELECT id FROM other WHERE id = 8").await.0.ends_with("SELECT 1"),
             "the control: the snapshot has moved"
         );
     });

@@ -111,10 +111,9 @@ impl Gaps {
         })
     }
 
-    /// A quicker test, which also lets many small indexes fill the tree.
-    pub fn has_few(&self, index: u64) -> bool {
-        let counts = || self.layers.borrow().shared.indexes.values().map(|index| index.gaps.len()).sum::<usize>();
-        self.count_in(index) < CROWDED_GAPS && counts() < CROWDED_GAPS / 3 * 4
+    /// See [`Layer::has_room_in`].
+    pub fn has_room_in(&self, index: u64) -> bool {
+        self.layers.borrow().shared.has_room_in(index)
     }
 
     /// False if the key's index has no gaps.
@@ -487,6 +486,21 @@ mod tests {
         assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.layers.borrow().shared.bytes));
         (0..WRITES_MAX + WRITES_MIN).for_each(|_| gaps.note_write(&key(7), &None));
         assert!(!gaps.may_have(&key(1)));
+    }
+
+    #[test]
+    fn each_index_keeps_the_gaps_of_a_short_queue_until_the_tree_is_full() {
+        let now = Moment { snapshot: Timestamp(1), state: 0 };
+        for (indexes, padding, all_stay) in [(200, 0, true), (400, 0, false), (10, 500, true), (60, 500, false)] {
+            let gaps = Gaps::default();
+            let key = |index: u64, at: u64| [&index.to_be_bytes()[..], &at.to_be_bytes(), &vec![0; padding]].concat();
+            let places = || (1..=indexes).flat_map(|index| (0..100).map(move |at| (index, 10 * at)));
+            places().for_each(|(index, at)| gaps.add(Gap::new(&key(index, at), &key(index, at + 5), now, 8), None));
+            // The gaps of a large index save more steps, and evict only each other.
+            (0..3000).for_each(|at| gaps.add(Gap::new(&row_key(9, 10 * at), &row_key(9, 10 * at + 5), now, 99), None));
+            assert_eq!(places().all(|(index, at)| has(&gaps, &key(index, at), now)), all_stay, "{indexes} indexes");
+            assert!(gaps.layers.borrow().shared.total_bytes() <= 4 << 20);
+        }
     }
 
     #[test]

@@ -88,6 +88,10 @@ impl Gap {
     }
 
     pub fn bytes(&self) -> usize {
+        self.bytes_with(key_cost)
+    }
+
+    pub fn bytes_with(&self, key_cost: impl Fn(usize) -> usize) -> usize {
         let condition = self.condition.as_deref().map_or(0, size_of_val);
         size_of::<Gap>() + key_cost(self.start.capacity()) + key_cost(self.end.capacity()) + condition
     }

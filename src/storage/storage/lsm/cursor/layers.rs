@@ -14,8 +14,12 @@ use crate::storage::lsm::head::head_of;
 use crate::storage::lsm::retention::{Provisional, Resolution};
 use std::collections::BTreeMap;
 
-/// The memory of one layer.
+/// The memory that the indexes of one layer share.
 pub const BYTES_MAX: usize = 256 << 10;
+/// Each index has so much besides, so that short queues do not evict each other's gaps.
+const INDEX_BYTES: usize = 32 << 10;
+/// With those and with its keys counted in full, a layer takes up to so many times `BYTES_MAX`.
+const TOTAL_FACTOR: usize = 16;
 /// See [`key_cost`].
 const SHORT_KEY_BYTES: usize = 64;
 /// So many gaps stay beyond that, so that a short queue keeps its own however long its keys are.
@@ -26,17 +30,17 @@ pub const SPARED_GAPS: usize = 96;
 const SPARED_GAPS_MIN: usize = 32;
 
 /// What a key of this length counts towards the memory of a cache. A short queue needs as many entries however long its keys are, so most
-/// bytes of a long key count as a sixteenth. A cache may therefore take up to 16 times its bound.
+/// bytes of a long key count as a sixteenth. A cache may therefore take `TOTAL_FACTOR` times its bound.
 #[inline]
 pub fn key_cost(length: usize) -> usize {
-    length.min(SHORT_KEY_BYTES + length.saturating_sub(SHORT_KEY_BYTES) / 16)
+    length.min(SHORT_KEY_BYTES + length.saturating_sub(SHORT_KEY_BYTES) / TOTAL_FACTOR)
 }
 
 /// Gaps by the name of their index.
 #[derive(Default)]
 pub struct Layer {
     pub indexes: HashMap<u64, IndexGaps>,
-    /// At least their memory: it is only counted exactly when it passes the bound.
+    /// At least [`Layer::count_bytes`], which is only called when this passes the bound.
     pub bytes: usize,
     /// The provisional versions of its transaction. The shared layer has none.
     pub own: Own,
@@ -47,8 +51,27 @@ impl Layer {
         self.indexes.values().flat_map(|index| &index.gaps)
     }
 
+    /// What counts towards `BYTES_MAX`, by the bound that is nearer.
     pub fn count_bytes(&self) -> usize {
-        self.indexes.values().map(IndexGaps::bytes).sum()
+        let shared = self.indexes.values().map(|index| index.bytes().saturating_sub(INDEX_BYTES));
+        shared.sum::<usize>().max(self.total_bytes() / TOTAL_FACTOR)
+    }
+
+    pub fn total_bytes(&self) -> usize {
+        self.gaps().map(|gap| gap.bytes_with(|length| length)).sum()
+    }
+
+    /// Whether an index can gain the gaps of a short scan without an eviction. It is a quick estimate, from one gap of each index.
+    pub fn has_room_in(&self, name: u64) -> bool {
+        let (mut own, mut shared, mut total) = (0, 0, 0);
+        for (other, IndexGaps { gaps, .. }) in &self.indexes {
+            let Some(sample) = gaps.get(gaps.len() / 2) else { continue };
+            let bytes = gaps.len() * sample.bytes();
+            own += if *other == name { bytes } else { 0 };
+            shared += bytes.saturating_sub(INDEX_BYTES);
+            total += gaps.len() * sample.bytes_with(|length| length);
+        }
+        (own < INDEX_BYTES / 2 || shared < BYTES_MAX / 8 * 5) && total / TOTAL_FACTOR < BYTES_MAX / 8 * 5
     }
 
     fn add(&mut self, name: u64, gap: Gap) {
@@ -69,9 +92,7 @@ impl Layer {
                     self.retain(|_| true);
                 }
             }
-            while self.bytes > BYTES_MAX / 4 * 3 && self.gaps().nth(KEPT_GAPS).is_some() {
-                self.evict();
-            }
+            while self.bytes > BYTES_MAX / 4 * 3 && self.evict() {}
         }
     }
 
@@ -123,17 +144,23 @@ impl Layer {
         self.indexes.values_mut().for_each(|index| index.join_undecided(&self.own, spared));
     }
 
-    /// Forgets the quarter that is worth least.
-    fn evict(&mut self) {
-        let mut all = Vec::from_iter(self.gaps());
+    /// Forgets the quarter that is worth least, in the indexes that exceed a bound. False if they have too few gaps.
+    fn evict(&mut self) -> bool {
+        let is_full = self.total_bytes() / TOTAL_FACTOR > BYTES_MAX / 4 * 3;
+        let indexes = Vec::from_iter(self.indexes.values_mut().filter(|index| is_full || index.bytes() > INDEX_BYTES));
+        let mut all = Vec::from_iter(indexes.iter().flat_map(|index| &index.gaps));
+        if all.len() <= KEPT_GAPS {
+            return false;
+        }
         let quarter = all.len() / 4;
         let least = (*all.select_nth_unstable_by(quarter, |left, right| left.rank().cmp(&right.rank())).1).clone();
-        self.retain(|gap| {
-            let stays = gap.rank() > least.rank();
+        for index in indexes {
+            index.gaps.retain(|gap| gap.rank() > least.rank());
             // Its margin may go, and the scan that meets it again finds that anew.
-            (gap.age, gap.is_met) = (gap.age.saturating_add(1), false);
-            stays
-        });
+            index.gaps.iter_mut().for_each(|gap| (gap.age, gap.is_met) = (gap.age.saturating_add(1), false));
+        }
+        self.retain(|_| true);
+        true
     }
 
     pub fn retain(&mut self, mut stays: impl FnMut(&mut Gap) -> bool) {

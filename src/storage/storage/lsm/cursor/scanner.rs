@@ -1,7 +1,6 @@
 //! The state that a cursor has in either direction: its sources and its view, and what it learns of the tree on its way.
 
 use super::{
-    Purpose,
     gaps::index_at,
     index_gaps::key_at,
     listing::Listing,
@@ -12,7 +11,8 @@ use super::{
     report::{EDGE_BYTES_MAX, Report},
     sources::{Direction, Range, key_of, merge_of},
     survey::Survey,
-    tiling::{self, Tiling},
+    tiling::Tiling,
+    usage::{Purpose, Usage},
     watches::{ROWS_MAX, Scan},
 };
 use crate::base::time::Timestamp;
@@ -27,7 +27,7 @@ use crate::storage::lsm::{
     value::ValueRef,
     version::Snapshot,
 };
-use std::{ops::Bound, rc::Rc};
+use std::{cell::Cell, ops::Bound, rc::Rc};
 
 /// What gives a cursor its rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,8 +67,10 @@ pub struct Scanner {
     pub pause_at: u64,
     pub direction: Direction,
     pub ended: bool,
-    pub purpose: Purpose,
+    pub usage: Usage,
     is_repeated: bool,
+    /// The steps of the merge over the versions on top of rows. The run before such a row counts them too.
+    pile_steps: Cell<u64>,
     /// The current key may have a version that is too new for the view, so it belongs in no gap.
     pub is_changing: bool,
     pub last_key: Vec<u8>,
@@ -134,7 +136,8 @@ impl Scanner {
             is_changing: false,
             direction,
             ended: false,
-            purpose: Purpose::Scan,
+            usage: Usage::default(),
+            pile_steps: Cell::new(0),
             is_repeated,
             last_key: Vec::new(),
             shown_key,
@@ -190,7 +193,8 @@ impl Scanner {
     #[inline(never)]
     pub fn record_pile(&self, key: &[u8], base: Timestamp, above: Above) {
         let piles = &self.cleanup.gaps.piles;
-        // Only lookups gain from a low pile, and only a poll will have its range tiled.
+        self.pile_steps.update(|steps| steps + above.versions);
+        // Only lookups gain from a low pile. Tiling records those that other scans leave.
         let is_wanted = above.versions > LOW_PILE_VERSIONS || self.is_poll() && piles.has_room();
         if is_wanted && self.progress.found < ROWS_MAX && !self.is_changing && !self.may_have_missed(key) {
             piles.add(key, base, above.dead.undecided, &self.survey.reader);
@@ -259,13 +263,14 @@ impl Scanner {
         let (gaps, forward) = (&self.cleanup.gaps, self.direction == Direction::Forward);
         let near = bound_of(&self.origin, forward)?;
         let steps = self.progress.avoidable().saturating_sub(in_runs + self.lookups.as_ref().map_or(0, |it| it.steps));
-        if !tiling::is_due(steps, self.progress.found, self.purpose, self.is_repeated) || !self.is_current() {
+        let steps = steps.max(self.pile_steps.get());
+        if !self.usage.needs_tiling(steps, self.progress.found) || !self.is_current() {
             return None;
         }
         // Scans at random places would fill the tree with margins that no scan meets again.
         let is_queue =
             near.len() <= EDGE_BYTES_MAX || self.progress.saved.saturating_add(in_runs) >= self.progress.found;
-        if !is_queue && !gaps.has_few(index_at(&near, forward)) {
+        if !is_queue && !gaps.has_room_in(index_at(&near, forward)) {
             return None;
         }
         let reached = self.reached().map(|key| Bound::Included(key.to_vec()));
@@ -282,7 +287,7 @@ impl Scanner {
 
     /// Whether its reader wants only the first rows, or validates the scan now or later.
     fn is_poll(&self) -> bool {
-        self.purpose != Purpose::Scan || self.is_repeated
+        self.usage.purpose != Purpose::Scan || self.is_repeated
     }
 
     #[inline(never)]
@@ -316,7 +321,7 @@ impl Scanner {
             let steps = self.tile(recorded.as_ref().map_or(0, |recorded| recorded.found));
             self.cleanup.skipped_total.update(|total| total + steps.unwrap_or(0));
         }
-        let is_page = self.purpose == Purpose::Page;
+        let is_page = self.usage.purpose == Purpose::Page;
         let report = Report { progress, recorded, origin: key_of(&self.origin), is_page };
         report.send(&self.cleanup, || self.scan());
     }

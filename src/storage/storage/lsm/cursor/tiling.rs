@@ -4,7 +4,6 @@
 //! It never waits and reads the tree's current state, so it misses no write. It stops where it would have to read from the disk.
 
 use super::{
-    Purpose,
     descent::{Descent, Outcome},
     gaps::{Gaps, index_at},
     index_gaps::{Gap, Moment, Reader},
@@ -29,21 +28,6 @@ use std::ops::Bound;
 
 /// The range may have more keys than the scan had rows: dead ones, and those that were too new for it.
 const KEYS_MAX: u64 = 3 * ROWS_MAX;
-/// A poll may take one step for so many rows.
-const POLL_ROWS_PER_STEP: u64 = 4;
-
-/// Whether a scan of so many rows has taken enough steps, outside its runs of dead keys, to tile its range. One step for each row is the
-/// least that rows with old versions cost, and is faster than a lookup. So only a poll gives that up.
-#[inline]
-pub fn is_due(steps: u64, rows: u64, purpose: Purpose, is_repeated: bool) -> bool {
-    let allowed = match purpose {
-        Purpose::Scan if !is_repeated => rows,
-        Purpose::Scan | Purpose::Page => rows / POLL_ROWS_PER_STEP,
-        // The steps of all the transaction's polls would add up in each later one.
-        Purpose::Validation => 0,
-    };
-    (1..=ROWS_MAX).contains(&rows) && steps > allowed
-}
 
 /// See the module.
 pub struct Tiling<'a> {

@@ -3,7 +3,7 @@
 use super::gaps::{DIRECTIONS, cost, index_of, poll};
 use super::{open, row_key, scan, simulated, write_rows};
 use crate::base::time::Timestamp;
-use crate::storage::lsm::{Direction, Options, Purpose, Resolution, View};
+use crate::storage::lsm::{Direction, Options, Purpose, Resolution, Usage, View};
 use std::ops::{Bound, Range};
 use std::time::Duration;
 
@@ -185,7 +185,7 @@ fn the_last_pages_of_an_index_are_watched_in_either_direction() {
             let read_page = async |tenant: u64| {
                 let range = (Bound::Included(row_key(1, 100 * tenant)), Bound::Excluded(row_key(1, 100 * tenant + 20)));
                 let mut cursor = lsm.cursor(View::at(Timestamp(2)), range, direction);
-                cursor.set_purpose(Purpose::Page);
+                cursor.set_usage(Usage::new(Purpose::Page, 1));
                 while cursor.next().await.unwrap() {}
             };
             let looks_ahead = async |tenant: u64| {

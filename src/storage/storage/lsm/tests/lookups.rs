@@ -6,7 +6,7 @@ use super::{open, row_key, simulated};
 use crate::base::{ids::TransactionId, time::Timestamp};
 use crate::env::Env;
 use crate::storage::log::LogPosition;
-use crate::storage::lsm::{Direction, Lsm, Options, Purpose, Resolution, View};
+use crate::storage::lsm::{Direction, Lsm, Options, Purpose, Resolution, Usage, View};
 use std::ops::Bound;
 
 const JOBS: u64 = 128;
@@ -76,7 +76,7 @@ impl Queue {
         let (before, all) = (self.lsm.statistics().skipped_entries, index_of(&row_key(1, 0)));
         let view = View { snapshot: Timestamp(snapshot), own: own.iter().copied().map(Timestamp).collect() };
         let mut cursor = self.lsm.cursor(view, (Bound::Included(all.start), Bound::Excluded(all.end)), direction);
-        cursor.set_purpose(self.purpose);
+        cursor.set_usage(Usage::new(self.purpose, 1));
         let (mut rows, mut versions) = (0, (u64::MAX, 0));
         while cursor.next().await.unwrap() {
             let at = u64::from_be_bytes(cursor.value().try_into().unwrap());
@@ -194,33 +194,35 @@ fn new_rows_in_the_margins_leave_the_jobs_enclosed() {
 }
 
 #[test]
-fn a_scan_that_is_no_poll_keeps_one_step_for_each_row() {
-    simulated(|env| async move {
-        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        let queue = Queue { lsm, spacing: 1, padding: 0, purpose: Purpose::Scan };
-        (2..5).for_each(|at| queue.write(queue.jobs().take(if at == 2 { 128 } else { 100 }), true, at));
-        for _ in 0..2 {
-            assert!((100..=JOBS).contains(&queue.poll(4, &[], Direction::Forward).await.steps));
-        }
-        queue.lsm.flush().await.unwrap();
-        (5..7).for_each(|at| queue.write(queue.jobs(), true, at));
-        assert!(queue.poll(6, &[], Direction::Forward).await.steps >= 2 * JOBS);
-        queue.expect(6, &[], 6).await;
-    });
-}
-
-#[test]
-fn a_validation_keeps_no_step_and_a_page_a_few() {
-    for (purpose, later_steps) in [(Purpose::Page, 10), (Purpose::Validation, 0)] {
+fn a_scan_keeps_a_few_steps_and_a_validation_none() {
+    use Purpose::{Page, Scan, Validation};
+    let cases =
+        [(Scan, 128, 32, 32), (Scan, 128, 33, 0), (Page, 30, 24, 24), (Page, 30, 25, 0), (Validation, 128, 1, 0)];
+    for (purpose, rows, updated, later_steps) in cases {
         simulated(move |env| async move {
             let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
             let queue = Queue { lsm, spacing: 1, padding: 0, purpose };
-            queue.write(queue.jobs(), true, 2);
-            queue.write(queue.jobs().take(10), true, 3);
-            assert!(queue.poll(3, &[], Direction::Forward).await.steps >= 10, "the control");
-            assert_eq!(queue.poll(3, &[], Direction::Forward).await.steps, later_steps, "{purpose:?}");
+            queue.write(queue.jobs().take(rows), true, 2);
+            queue.write(queue.jobs().take(updated), true, 3);
+            for steps in [updated as u64, later_steps] {
+                assert_eq!(queue.poll(3, &[], Direction::Forward).await.steps, steps, "{purpose:?}, {updated}");
+            }
         });
     }
+}
+
+/// The steps over a job's spilled version count as part of the run of deleted jobs before it.
+#[test]
+fn a_scan_tiles_jobs_that_lie_between_deletes_and_below_spilled_versions() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        let queue = Queue { lsm, spacing: 4, padding: 0, purpose: Purpose::Scan };
+        queue.write((1..4 * JOBS).filter(|row| row % 4 > 0), false, 2);
+        queue.write(queue.jobs(), true, 3);
+        queue.spill(queue.jobs(), true, &[10]);
+        assert!(queue.poll(9, &[], Direction::Forward).await.steps >= 4 * JOBS, "the control");
+        queue.expect(9, &[], 3).await;
+    });
 }
 
 #[test]
@@ -247,12 +249,12 @@ fn pages_at_random_places_stop_tiling_when_their_index_is_crowded() {
         for first in (0..5000).step_by(25) {
             let range = (Bound::Included(queue.key(first)), Bound::Excluded(queue.key(first + 20)));
             let mut cursor = queue.lsm.cursor(View::at(Timestamp(3)), range, Direction::Forward);
-            cursor.set_purpose(Purpose::Page);
+            cursor.set_usage(Usage::new(Purpose::Page, 16));
             while cursor.next().await.unwrap() {}
         }
         let index = u64::from_be_bytes(row_key(1, 0)[..8].try_into().unwrap());
         let margins = queue.lsm.engine().cleanup.gaps.count_in(index);
-        assert!((768..800).contains(&margins), "{margins}");
+        assert!((1500..1700).contains(&margins), "{margins}");
     });
 }
 

@@ -47,7 +47,7 @@ fn a_flush_that_gives_a_row_its_commit_time_does_not_move_it_into_a_pile() {
             spill(&lsm, 0..1, Some(b"undone"), 11);
             register(&lsm, &[11], Resolution::Aborted);
             register(&lsm, &[10], Resolution::Committed(Timestamp(12)));
-            (20..40).for_each(|version| spill(&lsm, 0..1, Some(b"open"), version));
+            (20..50).for_each(|version| spill(&lsm, 0..1, Some(b"open"), version));
             cost(&lsm, snapshot, direction).await;
             lsm.flush().await.unwrap();
             let (_, steps) = cost(&lsm, 50, Direction::Forward).await;
@@ -90,12 +90,12 @@ fn a_version_that_lands_in_a_pile_is_found() {
     simulated(|env| async move {
         let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
         write_rows(&lsm, 1, 0..1, Some(b"job"), 2);
-        let versions = Vec::from_iter((10..50).step_by(2));
+        let versions = Vec::from_iter((10..60).step_by(2));
         versions.iter().for_each(|at| spill(&lsm, 0..1, Some(b"lost"), *at));
         register(&lsm, &versions, Resolution::Aborted);
         assert_eq!(
             [cost(&lsm, 60, Direction::Forward).await, cost(&lsm, 60, Direction::Forward).await],
-            [(1, 20), (1, 0)]
+            [(1, 25), (1, 0)]
         );
         write_rows(&lsm, 1, 0..1, Some(b"new"), 21);
         assert_eq!(scan(&lsm, 1, 60, Direction::Forward).await, [b"new"]);
@@ -149,14 +149,14 @@ fn the_commit_of_a_row_ends_the_pile_that_its_own_transaction_has_recorded() {
 #[test]
 fn a_gap_over_a_known_pile_ends_with_its_commit() {
     simulated(|env| async move {
-        let (lsm, versions) = (open(&env, &Options::new("/lsm", 64 << 20)).await, Vec::from_iter(10..31));
+        let (lsm, versions) = (open(&env, &Options::new("/lsm", 64 << 20)).await, Vec::from_iter(10..40));
         write_rows(&lsm, 1, 0..1, Some(b"old"), 2);
         write_rows(&lsm, 1, 0..1, None, 5);
         versions.iter().for_each(|at| spill(&lsm, 0..1, Some(b"new"), *at));
-        register(&lsm, &versions[20..], Resolution::Aborted);
+        register(&lsm, &versions[29..], Resolution::Aborted);
         assert_eq!(cost(&lsm, 4, Direction::Forward).await.0, 1);
         assert_eq!(cost(&lsm, 40, Direction::Forward).await, (0, 0));
-        register(&lsm, &versions[..20], Resolution::Committed(Timestamp(41)));
+        register(&lsm, &versions[..29], Resolution::Committed(Timestamp(41)));
         assert_eq!(scan(&lsm, 1, 41, Direction::Forward).await, [b"new"]);
         lsm.close().await.unwrap();
     });
