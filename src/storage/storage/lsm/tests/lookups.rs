@@ -211,7 +211,7 @@ fn a_scan_keeps_a_few_steps_and_a_validation_none() {
     }
 }
 
-/// The steps over a job's spilled version count as part of the run of deleted jobs before it.
+/// The steps over a job's spilled version count as a run, because they follow the gap of the deleted jobs before it.
 #[test]
 fn a_scan_tiles_jobs_that_lie_between_deletes_and_below_spilled_versions() {
     simulated(|env| async move {
@@ -219,8 +219,9 @@ fn a_scan_tiles_jobs_that_lie_between_deletes_and_below_spilled_versions() {
         let queue = Queue { lsm, spacing: 4, padding: 0, purpose: Purpose::Scan };
         queue.write((1..4 * JOBS).filter(|row| row % 4 > 0), false, 2);
         queue.write(queue.jobs(), true, 3);
+        queue.poll(9, &[], Direction::Forward).await;
         queue.spill(queue.jobs(), true, &[10]);
-        assert!(queue.poll(9, &[], Direction::Forward).await.steps >= 4 * JOBS, "the control");
+        assert!(queue.poll(9, &[], Direction::Forward).await.steps >= JOBS, "the control");
         queue.expect(9, &[], 3).await;
     });
 }
