@@ -1,11 +1,16 @@
-# See docs/deployment.md. Both base images are Debian's or built like it, and the runtime's C library must not be the older one.
-ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
+# See docs/deployment.md. All base images are Debian's or built like it, and the runtime's C library must not be the older one.
+ARG BUILD_IMAGE=docker.io/library/rust:1.100-bookworm
+ARG NODE_IMAGE=docker.io/library/node:26-bookworm-slim
 ARG RUNTIME_IMAGE=docker.io/library/debian:bookworm-slim
 
+FROM ${NODE_IMAGE} AS node
+
 FROM ${BUILD_IMAGE} AS build
+# Debian's Node.js is too old for the console.
+COPY --from=node /usr/local /opt/node
+ENV PATH=/opt/node/bin:${PATH}
 # `off` leaves the console out. Otherwise the build script bundles it with npm, or fails.
 ARG CONSOLE=required
-RUN [ "${CONSOLE}" = off ] || command -v npm || { apt-get update && apt-get install --yes --no-install-recommends nodejs npm; }
 WORKDIR /source
 COPY . .
 ARG PROFILE=release

@@ -87,7 +87,7 @@ fn bundle(sources: &Path, work: &Path, console: Console) -> io::Result<Option<Pa
             cause.lines().take(3).collect::<Vec<_>>().join("; ")
         );
         println!(
-            "cargo::warning=it needs Node.js 18 or later, npm and its registry; then `touch build.rs` and rebuild"
+            "cargo::warning=it needs Node.js 26 or later, npm and its registry; then `touch build.rs` and rebuild"
         );
         return Ok(None);
     }

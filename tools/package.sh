@@ -205,7 +205,7 @@ END
     cd "$work/console" &&
       npm ci --omit=dev --include=optional --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel=error > /dev/null &&
       node bundle.mjs "$root/tools/console/prebuilt"
-  ) || fail "cannot bundle the web console. That needs Node.js 18 or later, npm and its registry"
+  ) || fail "cannot bundle the web console. That needs Node.js 26 or later, npm and its registry"
   pack "$source"
 }
 
@@ -246,7 +246,7 @@ cd "$(dirname "$0")/.."
 need cargo "Install Rust, in the version that README.md names"
 need python3 "Install Python 3"
 if wants deb; then need dpkg-shlibdeps "Install dpkg-dev, or make only the other parts: tools/package.sh archive source"; fi
-if wants source; then need npm "Install Node.js 18 or later with npm"; fi
+if wants source; then need npm "Install Node.js 26 or later with npm"; fi
 
 version=$(metadata 'print(*(package["version"] for package in metadata["packages"] if package["name"] == "distdb"))' --no-deps)
 target=$(metadata 'print(metadata["target_directory"])' --no-deps)

@@ -408,7 +408,7 @@ impl AsyncKvClient {
         // the user's own version alone: a vector includes the earlier siblings that were written through the same node.
         if let Some(kv::MergeState { kind: Some(MergeKind::Siblings(siblings)) }) = &receipt.state {
             let is_only_version = is_put && siblings.versions.len() == 1;
-            self.users().set_context(self.owner(), &key, Some(&siblings.context).filter(|_| is_only_version));
+            self.users().set_context(self.owner(), &key, is_only_version.then_some(&siblings.context));
         }
         Ok(Receipt::decode(receipt))
     }

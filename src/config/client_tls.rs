@@ -2,14 +2,14 @@
 //! share it.
 
 use super::invalid;
-use crate::{Error, Result};
+use crate::{Error, Result, transport::crypto_provider};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
 };
@@ -70,7 +70,7 @@ pub fn client_config(mode: SslMode, root: Option<&Path>) -> Result<ClientConfig>
         None if mode == SslMode::VerifyFull => Some(system_roots()),
         None => None,
     };
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().flatten().cloned());
     let algorithms = provider.signature_verification_algorithms;

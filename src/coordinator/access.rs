@@ -114,9 +114,7 @@ impl Access<'_> {
         let user = &credentials.user;
         let found = self.with_catalog(|catalog| match catalog.roles().named(user) {
             None => Err(Refusal::Unknown),
-            Some(role) => {
-                self.refusal(role, Some(&credentials.verifier).filter(|_| is_proven)).map_or(Ok(role.id), Err)
-            }
+            Some(role) => self.refusal(role, is_proven.then_some(&credentials.verifier)).map_or(Ok(role.id), Err),
         });
         let role = found.map_err(|refusal| {
             self.audit_failed_login(user, remote, refusal.reason());

@@ -122,7 +122,7 @@ impl<P> Sensitivity<P> {
 
     /// Counts a run, and tells which plan its values get.
     pub fn choose(&self, values: &[Value]) -> PlanChoice<P> {
-        let is_new = self.runs.fetch_update(Relaxed, Relaxed, |runs| (runs < RUNS_BEFORE_PATTERNS).then(|| runs + 1));
+        let is_new = self.runs.try_update(Relaxed, Relaxed, |runs| (runs < RUNS_BEFORE_PATTERNS).then(|| runs + 1));
         if is_new.is_ok() || values.len() > u64::BITS as usize {
             return PlanChoice::ForValues;
         }

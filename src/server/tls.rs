@@ -4,6 +4,7 @@ use crate::{
     base::{channel_binding::signature_hash, sqlstate::SqlState},
     coordinator::TlsInfo,
     error::{Error, Result},
+    transport::crypto_provider,
 };
 use futures_lite::{AsyncRead, AsyncWrite};
 use futures_rustls::{TlsAcceptor, server::TlsStream};
@@ -34,7 +35,7 @@ impl Tls {
         let end_point = signature_hash(own).map(|algorithm| digest::digest(algorithm, own));
         // The parser's error may quote a line of the key.
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| refuse("the key is not unencrypted PEM".into()))?;
-        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
             .map_err(|cause| refuse(format!("the certificate cannot be used with this key: {cause}")))?;

@@ -442,7 +442,7 @@ pub async fn check(shard: &Shard, options: Options, ledger: &Ledger) -> Result<V
     let view = ReadView::at(snapshot.timestamp());
     let mut rows: BTreeMap<u8, Vec<(Vec<u8>, Vec<u8>)>> = BTreeMap::new();
     for target in shard.router().topology().local_tablets() {
-        for kind in [b'a', b'r', b'u', b'l', b'j'] {
+        for kind in *b"arulj" {
             rows.entry(kind).or_default().extend(read_rows(shard, target, kind, view).await?);
         }
     }

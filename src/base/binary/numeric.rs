@@ -88,8 +88,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Numeric> {
         return Err(invalid("length"));
     }
     let mut decimal = Vec::with_capacity(usize::from(count) * 4);
-    for pair in digits.chunks_exact(2) {
-        let group = u16::from_be_bytes([pair[0], pair[1]]);
+    for pair in digits.as_chunks().0 {
+        let group = u16::from_be_bytes(*pair);
         if group >= 10_000 {
             return Err(invalid("digit"));
         }

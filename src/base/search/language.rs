@@ -92,7 +92,7 @@ impl Language {
 
     fn stem(self, word: &str) -> Cow<'_, str> {
         let stemmer = Stemmer::create(LANGUAGES[usize::from(self.0)].1);
-        let Some(at) = Some(word).filter(|_| self == Language::ENGLISH).and_then(recent_exception) else {
+        let Some(at) = (self == Language::ENGLISH).then_some(word).and_then(recent_exception) else {
             return stemmer.stem(word);
         };
         // Another vowel or consonant in this place hides the word from the exception, and no other rule looks at it.

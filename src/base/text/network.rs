@@ -104,7 +104,7 @@ fn read(text: &str, is_cidr: bool) -> Option<Network> {
     let bits = match bits {
         Some(bits) => Some(bits).filter(|bits| *bits <= 32 && (is_cidr || bits / 8 <= written / 8))?,
         None if is_cidr => class_bits(*octets.first()?, written),
-        None => Some(32).filter(|_| written == 32)?,
+        None => (written == 32).then_some(32)?,
     };
     Some(Network { is_v6: false, address: number_of(&octets) << (32 - written), bits })
 }

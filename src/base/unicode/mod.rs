@@ -82,7 +82,7 @@ pub fn to_uppercase(character: char) -> impl Iterator<Item = char> {
 }
 
 /// The full lower case of a text, in which a sigma that ends a word has its own form.
-pub(crate) fn lower_text(text: &str) -> String {
+pub fn lower_text(text: &str) -> String {
     let counts = |neighbour: &char| !CASE_IGNORABLE.contains(*neighbour);
     let is_cased = |neighbour: Option<char>| neighbour.is_some_and(|it| CASED.contains(it));
     let mut lower = String::with_capacity(text.len());
@@ -103,15 +103,14 @@ mod tests {
     fn the_tables_are_those_that_released_builds_had_from_their_compiler() {
         let sizes = [ALPHABETIC.0.len(), NUMERIC.0.len(), LOWER.0.len(), UPPER.0.len()];
         assert_eq!(sizes, [761, 146, 1488, 1580]);
-        if char::UNICODE_VERSION != (17, 0, 0) {
-            return;
-        }
+        let mut listed = String::new();
         // The planes between and beyond these have no letters.
         for it in ('\0'..'\u{34000}').chain('\u{e0000}'..'\u{e1000}') {
-            assert_eq!((is_alphabetic(it), is_numeric(it)), (it.is_alphabetic(), it.is_numeric()), "{it:?}");
-            assert!(to_lowercase(it).eq(it.to_lowercase()) && to_uppercase(it).eq(it.to_uppercase()), "{it:?}");
-            let text = format!("{it}Σ AΣ{it}b");
-            assert_eq!(lower_text(&text), text.to_lowercase());
+            let (lower, upper) = (String::from_iter(to_lowercase(it)), String::from_iter(to_uppercase(it)));
+            let text = lower_text(&format!("{it}Σ AΣ{it}b"));
+            listed += &format!("{} {} {lower} {upper} {text}\n", is_alphabetic(it), is_numeric(it));
         }
+        // The hash of the same list from the standard library of Rust 1.95. Today's compilers have a later Unicode.
+        assert_eq!(xxhash_rust::xxh3::xxh3_64(listed.as_bytes()), 0x3dc9_4c7e_33b1_e477);
     }
 }

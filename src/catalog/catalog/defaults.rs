@@ -127,7 +127,7 @@ impl Database {
     pub fn with_locale(self, preset: Preset, locale: Locale) -> Database {
         let is_c = locale.provider == Provider::Libc && locale.rules == TextRules::default();
         let (defaults, is_scalable) = (preset.defaults(), preset == Preset::Scalable);
-        Database { defaults, is_scalable, locale: Some(locale).filter(|_| !is_c), ..self }
+        Database { defaults, is_scalable, locale: (!is_c).then_some(locale), ..self }
     }
 
     /// Its option `DEFAULTS`.

@@ -12,6 +12,7 @@ use crate::{
     config::client_tls::{read_roots, system_roots},
     env,
     node::backup::store::{IN_FLIGHT, Objects, random},
+    transport::crypto_provider,
 };
 use rusty_s3::{S3Action, actions::ListObjectsV2};
 use std::{
@@ -62,7 +63,7 @@ impl Client {
         let roots = Vec::from_iter(roots.iter().map(|root| Certificate::from_der(root).to_owned()));
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::new_with_certs(&roots))
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
+            .unversioned_rustls_crypto_provider(Arc::new(crypto_provider()));
         let config = Agent::config_builder()
             .tls_config(tls.build())
             // Without TLS a proxy would see the signed URLs, as would the target of a redirect.

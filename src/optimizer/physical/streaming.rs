@@ -203,7 +203,7 @@ impl<'a> Search<'a> {
                 self.sorted((input, below), longer_order(own, keys, input)?, wanted, None)
             }
             Logical::Sequential { input, operation } => {
-                let source = Some((&**input, below)).filter(|_| are_within(keys, input.width()))?;
+                let source = are_within(keys, input.width()).then_some((&**input, below))?;
                 let (needed, calls) = match &**operation {
                     Operation::Window(window) => {
                         let with_ties = |awaited: Vec<SortKey>| self.with_ties(source, &awaited, wanted);
@@ -228,7 +228,7 @@ impl<'a> Search<'a> {
                     return self.grouped((input, below), (&groups, &[]), keys, (rows, needed));
                 }
                 // The ordinary operator puts its rows out as they come too, and drops duplicates in the fragments.
-                let source = Some((&**input, below)).filter(|_| needed < below.rows.min(BATCH_ROWS as f64))?;
+                let source = (needed < below.rows.min(BATCH_ROWS as f64)).then_some((&**input, below))?;
                 let below = self.streamed(source, keys, needed)?;
                 let own_cost = below.rows() * cost::PROBED;
                 Some(below.over(rows, own_cost, |input| Node::Distinct { input }))

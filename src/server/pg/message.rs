@@ -59,8 +59,7 @@ pub struct Oids<'a>(&'a [u8]);
 impl Oids<'_> {
     /// In order; 0 is an undecided type.
     pub fn to_vec(self) -> Vec<u32> {
-        let word = |bytes: &[u8]| u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
-        self.0.chunks_exact(4).map(word).collect()
+        self.0.as_chunks().0.iter().copied().map(u32::from_be_bytes).collect()
     }
 }
 

@@ -306,7 +306,7 @@ impl Handovers {
         let end = encoded.len().min(start + PART_BYTES);
         let part = LeaderStatePart { bytes: encoded.slice(start..end), is_last: end == encoded.len() };
         outgoing.is_fetched.set(part.is_last);
-        outgoing.encoded.replace(Some(encoded).filter(|_| !part.is_last));
+        outgoing.encoded.replace((!part.is_last).then_some(encoded));
         Ok(part)
     }
 

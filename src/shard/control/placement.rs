@@ -53,9 +53,7 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network, handovers: R
         if placed != Some(topology.version) && !successions.handovers.delays_removal(&topology, seat) {
             let was_waiting = has_unsaved_rows(router, &replicas);
             match place(router, &replicas, &network, &topology, seat).await {
-                Ok(()) => {
-                    placed = Some(topology.version).filter(|_| !was_waiting && !has_unsaved_rows(router, &replicas))
-                }
+                Ok(()) => placed = (!was_waiting && !has_unsaved_rows(router, &replicas)).then_some(topology.version),
                 Err(_) if failed.replace(topology.version) == Some(topology.version) => {}
                 Err(error) => tracing::warn!(%error, "replicas of this core are not where they shall be"),
             }

@@ -111,7 +111,8 @@ fn decode(bytes: &[u8]) -> Option<Attachment> {
     let mut attachment = Attachment { clock, first_prepare, ..Attachment::default() };
     let count = usize::try_from(integer(&mut rest)?).ok()?;
     let (versions, mut rest) = rest.split_at_checked(count.checked_mul(VERSION_BYTES)?)?;
-    for mut version in versions.chunks_exact(VERSION_BYTES) {
+    for version in versions.as_chunks::<VERSION_BYTES>().0 {
+        let mut version = &version[..];
         let at = Timestamp(integer(&mut version)?);
         let (state, mut then) = version.split_first()?;
         let then = integer(&mut then)?;

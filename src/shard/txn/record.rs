@@ -345,12 +345,7 @@ impl<'a> Input<'a> {
         let count = self.count()?;
         // Checked before anything is allocated for them.
         let bytes = self.bytes(count.checked_mul(8)?)?;
-        Some(
-            bytes
-                .chunks_exact(8)
-                .map(|chunk| Timestamp(u64::from_le_bytes(chunk.try_into().unwrap_or_default())))
-                .collect(),
-        )
+        Some(bytes.as_chunks().0.iter().map(|chunk| Timestamp(u64::from_le_bytes(*chunk))).collect())
     }
 
     fn participants(&mut self) -> Option<Vec<TabletId>> {

@@ -249,7 +249,7 @@ impl Sequencer {
         let next = |last: u64| Some(after(last) + (count - 1) * Timestamp::STEP);
         // SeqCst: a timestamp is drawn before a key is marked as pending, and a snapshot is read before the mark is looked
         // for, on whichever cores; with one order over both nobody can miss the other.
-        let last = match self.last.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next) {
+        let last = match self.last.0.try_update(Ordering::SeqCst, Ordering::SeqCst, next) {
             Ok(last) | Err(last) => last,
         };
         Timestamp(after(last))

@@ -259,8 +259,9 @@ pub(super) fn factor_clauses<'t>(
             partitions,
             json_path: None,
             sample,
-            index_hints,
-        } if partitions.is_empty() && index_hints.is_empty() => match args {
+            index_directives,
+            inheritance: None,
+        } if partitions.is_empty() && index_directives.is_empty() => match args {
             _ if !with_hints.is_empty() => {
                 let time = markers::system_time(with_hints).ok_or_else(foreign)?;
                 if args.is_some() || *with_ordinality || sample.is_some() {

@@ -50,7 +50,13 @@ impl Binder<'_> {
             self.lookup.only_describes && (self.context.settings)("check_function_bodies").as_deref() != Some("on");
         let arbiters = match (conflict_target, action) {
             (Some(ConflictTarget::OnConstraint(_)), _) if may_lack_key => Vec::new(),
-            (Some(ConflictTarget::Columns(keys)), _) => self.infer_arbiters(table, keys, own)?,
+            (Some(ConflictTarget::Columns { columns, predicate: None }), _) => {
+                self.infer_arbiters(table, columns, own)?
+            }
+            // The parser moves a well-formed predicate into the list.
+            (Some(ConflictTarget::Columns { columns: _, predicate: Some(_) }), _) => {
+                return Err(no_such_clause(self.source, "INSERT", "this WHERE clause in ON CONFLICT", span));
+            }
             (Some(ConflictTarget::OnConstraint(name)), _) => vec![self.arbiter_named(table, name)?],
             (None, OnConflictAction::DoNothing) => {
                 let primary = table.primary_key.iter().map(|_| IndexId::PRIMARY);

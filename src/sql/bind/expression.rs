@@ -93,8 +93,10 @@ impl Binder<'_> {
             E::IsNotUnknown(operand) => self.is_unknown(operand, true, scope),
             E::IsDistinctFrom(left, right) => self.distinct_from(left, right, Comparison::DistinctFrom, scope),
             E::IsNotDistinctFrom(left, right) => self.distinct_from(left, right, Comparison::NotDistinctFrom, scope),
-            E::InList { expr, list, negated } => self.in_list(expr, list, *negated, scope),
-            E::InSubquery { expr, subquery, negated } => {
+            E::In { expr, target: ast::InTarget::List(list), negated, global: false } => {
+                self.in_list(expr, list, *negated, scope)
+            }
+            E::In { expr, target: ast::InTarget::Subquery(subquery), negated, global: false } => {
                 let comparison = if *negated { Comparison::NotEqual } else { Comparison::Equal };
                 self.quantified_subquery(expr, subquery, comparison, *negated, scope)
             }

@@ -1,11 +1,11 @@
 //! Names in catalogs of release 0.1.0, which lower-cased all letters of an unquoted name and not only those of ASCII.
 
 use super::BindContext;
-use crate::sql::names;
+use crate::{base::unicode::lower_text, sql::names};
 
 /// Whether the database has this name only as that release would have stored it.
 pub(super) fn is_stored_in_lower_case(context: &BindContext<'_>, name: &str) -> bool {
-    exists(context, &names::cut(name.to_lowercase())) && !exists(context, &names::cut(name.to_owned()))
+    exists(context, &names::cut(lower_text(name))) && !exists(context, &names::cut(name.to_owned()))
 }
 
 fn exists(context: &BindContext<'_>, name: &str) -> bool {

@@ -196,7 +196,7 @@ impl Binder<'_> {
         #[rustfmt::skip]
     let TableFactor::Table {
         name, alias, args: Some(arguments), with_hints: _, version: _, with_ordinality: false, partitions: _, json_path: _,
-        sample: _, index_hints: _,
+        sample: _, index_directives: _, inheritance: _,
     } = tree else { return Ok(None) };
         let name = self.name(name)?;
         let is_it =

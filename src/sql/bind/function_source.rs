@@ -239,7 +239,7 @@ impl Binder<'_> {
             false if !is_record => "a column definition list is only allowed for functions returning \"record\"",
             false => {
                 let fields = self.defined_fields(called, data_type)?;
-                column = Some(&fields[..]).filter(|_| needs_columns).and_then(only_name);
+                column = needs_columns.then_some(&fields[..]).and_then(only_name);
                 define_columns(&mut bound, fields.clone(), needs_columns);
                 return Ok(BoundCall { call: set_call(bound), name, column, unchecked: fields, span });
             }

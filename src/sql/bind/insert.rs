@@ -78,13 +78,16 @@ impl Binder<'_> {
             insert_token, optimizer_hints: _, or, ignore, into, table, table_alias, columns, overwrite, source,
             assignments, partitioned, after_columns, has_table_keyword, on, returning, output, replace_into, priority,
             insert_alias, settings, format_clause, multi_table_insert_type, multi_table_into_clauses,
-            multi_table_when_clauses, multi_table_else_clause,
+            multi_table_when_clauses, multi_table_else_clause, by_name, overriding,
         } = insert;
         let span = insert_token.0.span;
         let alias = table_alias.as_ref().map(|ast::TableAliasWithoutColumns { explicit, alias }| (*explicit, alias));
         let foreign = [
             (or.is_some() || *replace_into, "OR or REPLACE"),
             (*ignore, "IGNORE"),
+            (*by_name, "BY NAME"),
+            // The parser moves a well-placed one into the column list.
+            (overriding.is_some(), "OVERRIDING in this place"),
             (*overwrite, "OVERWRITE"),
             (!into, "a table without INTO"),
             (*has_table_keyword, "TABLE"),

@@ -12,7 +12,6 @@ use crate::{
     sql::{
         expr::{Comparison, Expr},
         names,
-        parse::markers,
         plan::{
             JoinKind,
             expressions::{self, conjuncts},
@@ -76,17 +75,13 @@ impl Binder<'_> {
             JoinOperator::CrossJoin(JoinConstraint::None) => return self.cross(left, right, JoinKind::Inner, span),
             _ => return Err(self.other_dialect("this kind of join", span)),
         };
-        let mut alias = None;
+        let alias = if let JoinConstraint::UsingAlias(_, alias) = constraint { Some(alias) } else { None };
         let shared = match constraint {
             JoinConstraint::On(condition) => return self.join_on(left, right, kind, condition, span),
             JoinConstraint::None => {
                 return Err(self.error(SqlState::SYNTAX_ERROR, "a JOIN needs ON or USING", span));
             }
-            JoinConstraint::Using(columns) => {
-                let mut columns = &columns[..];
-                if let Some((listed, name)) = markers::using_alias(columns) {
-                    (columns, alias) = (listed, Some(name));
-                }
+            JoinConstraint::Using(columns) | JoinConstraint::UsingAlias(columns, _) => {
                 let name = |column: &ast::ObjectName| match column.0.as_slice() {
                     [ast::ObjectNamePart::Identifier(name)] => Ok(names::fold(name)),
                     _ => Err(self.other_dialect("a qualified name in USING", column.span())),

@@ -129,7 +129,7 @@ impl Lookup {
         let known = |(id, field): (ColumnId, &RowField)| {
             let name = match &mut recorded {
                 Some(recorded) => recorded.next_if(|(it, _)| *it == id).map(|(_, name)| name),
-                None => Some(&field.name).filter(|_| !field.dropped),
+                None => (!field.dropped).then_some(&field.name),
             };
             RowField { name: name.cloned().unwrap_or_default(), ..*field }
         };

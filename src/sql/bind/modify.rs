@@ -174,7 +174,7 @@ impl Binder<'_> {
         #[rustfmt::skip]
         let ast::Update {
             update_token, optimizer_hints: _, table, assignments: set, from, selection, returning, output, or, order_by,
-            limit,
+            limit, on_cluster, settings,
         } = update;
         let span = update_token.0.span;
         let foreign = [
@@ -182,6 +182,8 @@ impl Binder<'_> {
             (or.is_some(), "OR"),
             (!order_by.is_empty(), "ORDER BY"),
             (limit.is_some(), "LIMIT"),
+            (on_cluster.is_some(), "ON CLUSTER"),
+            (settings.is_some(), "SETTINGS"),
         ];
         reject_clauses(self.source, "UPDATE", &foreign, span)?;
         let from: &[ast::TableWithJoins] = match from {
@@ -203,6 +205,7 @@ impl Binder<'_> {
         #[rustfmt::skip]
         let ast::Delete {
             delete_token, optimizer_hints: _, tables, from, using, selection, returning, output, order_by, limit,
+            on_cluster, settings,
         } = delete;
         let span = delete_token.0.span;
         let foreign = [
@@ -210,6 +213,8 @@ impl Binder<'_> {
             (output.is_some(), "OUTPUT"),
             (!order_by.is_empty(), "ORDER BY"),
             (limit.is_some(), "LIMIT"),
+            (on_cluster.is_some(), "ON CLUSTER"),
+            (settings.is_some(), "SETTINGS"),
         ];
         reject_clauses(self.source, "DELETE", &foreign, span)?;
         let ast::FromTable::WithFromKeyword(tables) = from else {

@@ -64,8 +64,7 @@ fn first_operand(tree: &ast::Expr) -> Option<&ast::Expr> {
         | E::UnaryOp { op: _, expr: first }
         | E::Cast { kind: _, expr: first, data_type: _, format: _ }
         | E::Collate { expr: first, collation: _ }
-        | E::InList { expr: first, list: _, negated: _ }
-        | E::InSubquery { expr: first, subquery: _, negated: _ }
+        | E::In { expr: first, target: _, negated: _, global: _ }
         | E::Between { expr: first, negated: _, low: _, high: _ }
         | E::AnyOp { left: first, compare_op: _, right: _, is_some: _ }
         | E::AllOp { left: first, compare_op: _, right: _ }

@@ -88,7 +88,8 @@ impl SelectState {
                 }
                 let known = calls.iter().position(|call| call.is_same(part));
                 let result = column(width + known.unwrap_or(calls.len()), part.data_type());
-                calls.extend(Some(std::mem::replace(part, result)).filter(|_| known.is_none()));
+                let call = std::mem::replace(part, result);
+                calls.extend(known.is_none().then_some(call));
             }
             if calls.is_empty() {
                 break;

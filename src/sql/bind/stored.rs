@@ -144,7 +144,7 @@ pub fn store_default(
     let bind = BindContext { style: &style, ..*bind };
     let (stored, bound) =
         bind.state.unevaluated(|| store(text, Purpose::Default, Row::None, Some((column, to)), &bind))?;
-    Ok(Some(stored).filter(|_| !matches!(bound, Expr::Literal { value: Value::Null, .. })))
+    Ok((!matches!(bound, Expr::Literal { value: Value::Null, .. })).then_some(stored))
 }
 
 /// Binds a stored expression again.

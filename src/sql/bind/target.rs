@@ -239,7 +239,8 @@ impl Binder<'_> {
     ) -> Result<Target> {
         #[rustfmt::skip]
         let TableFactor::Table {
-            name, alias, args: None, with_hints, version, with_ordinality, partitions, json_path, sample, index_hints,
+            name, alias, args: None, with_hints, version, with_ordinality, partitions, json_path, sample,
+            index_directives, inheritance: None,
         } = tree else {
             return Err(self.error(SqlState::SYNTAX_ERROR, "the target must be a table", span));
         };
@@ -249,7 +250,7 @@ impl Binder<'_> {
         let foreign = [
             (alias.as_ref().is_some_and(|(_, renames_columns)| *renames_columns), "column aliases on its target"),
             (crate::sql::parse::markers::system_time(with_hints).is_some(), "AS OF SYSTEM TIME on its target"),
-            (!with_hints.is_empty() || !index_hints.is_empty(), "table hints"),
+            (!with_hints.is_empty() || !index_directives.is_empty(), "table hints"),
             (version.is_some(), "a table version"),
             (*with_ordinality, "WITH ORDINALITY on its target"),
             (!partitions.is_empty(), "PARTITION"),

@@ -262,7 +262,8 @@ fn simple(query: &ast::Query) -> std::result::Result<Simple<'_>, &'static str> {
     // The binder has refused the other fields when the view was created.
     #[rustfmt::skip]
     let ast::TableFactor::Table {
-        name, alias, args: None, sample: None, with_hints: _, version: _, with_ordinality: _, partitions: _, json_path: _, index_hints: _,
+        name, alias, args: None, sample: None, with_hints: _, version: _, with_ordinality: _, partitions: _, json_path: _,
+        index_directives: _, inheritance: _,
     } = relation else { return Err(NOT_ONE_TABLE) };
     let simple = Simple {
         items: &select.projection,

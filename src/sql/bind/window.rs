@@ -308,7 +308,8 @@ impl Binder<'_> {
         for input in windows.inputs_mut().into_iter().filter(|input| !matches!(input, Expr::Column { .. })) {
             let known = computed[width..].iter().position(|other| other.is_same(input));
             let place = column(known.map_or(computed.len(), |known| width + known), input.data_type());
-            computed.extend(Some(std::mem::replace(input, place)).filter(|_| known.is_none()));
+            let replaced = std::mem::replace(input, place);
+            computed.extend(known.is_none().then_some(replaced));
         }
         plan = plan.projected(computed);
 

@@ -141,7 +141,9 @@ fn array(element: &ArrayElemTypeDef) -> Result<DataType> {
         ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _) => {
             fiber::recurse(|| data_type(element))?
         }
-        ArrayElemTypeDef::AngleBracket(_) | ArrayElemTypeDef::Parenthesis(_) => {
+        ArrayElemTypeDef::AngleBracket(_)
+        | ArrayElemTypeDef::Parenthesis(_)
+        | ArrayElemTypeDef::ParenthesisNotNull(_) => {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "this array type is not PostgreSQL syntax")
                 .with_hint("Write the type of the elements with [] behind it."));
         }
@@ -247,7 +249,7 @@ fn standard_domain(name: &str) -> Option<DataType> {
 }
 
 /// A type by a name that the grammar does not know.
-fn custom(name: &ast::ObjectName, modifiers: &[String]) -> Result<DataType> {
+fn custom(name: &ast::ObjectName, modifiers: &[ast::TypeModifier]) -> Result<DataType> {
     let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
     let (schema, name) = match parts.as_slice() {
         [name] => (None, name),
@@ -270,7 +272,11 @@ fn custom(name: &ast::ObjectName, modifiers: &[String]) -> Result<DataType> {
         name => DataType::from_name(name),
     };
     let Some(found) = found else { return Err(unknown_type(&parts.join("."))) };
-    let numbers: Option<Vec<u64>> = modifiers.iter().map(|modifier| modifier.trim().parse().ok()).collect();
+    let number = |modifier: &ast::TypeModifier| match modifier {
+        ast::TypeModifier::Number(digits, _) | ast::TypeModifier::String(digits) => digits.trim().parse().ok(),
+        ast::TypeModifier::Identifier(_) => None,
+    };
+    let numbers: Option<Vec<u64>> = modifiers.iter().map(number).collect();
     match (found.kind, numbers.as_deref()) {
         (_, Some([])) => Ok(found),
         (TypeKind::Varchar | TypeKind::Bpchar, Some([length])) => {

@@ -86,14 +86,16 @@ impl Printer<'_> {
             E::IsFalse(operand) => postfix(operand, "IS FALSE"),
             E::IsNotFalse(operand) => postfix(operand, "IS NOT FALSE"),
             E::Between { expr, negated, low, high } => self.between(expr, [low, high], *negated, bound),
-            E::InList { expr, list, negated } => self.in_list(expr, list, *negated, bound),
+            E::In { expr, target: ast::InTarget::List(list), negated, global: false } => {
+                self.in_list(expr, list, *negated, bound)
+            }
             E::AnyOp { left, compare_op, right, .. } => {
                 self.quantified(left, &format!("{} ANY", symbol(compare_op)), right, bound)
             }
             E::AllOp { left, compare_op, right } => {
                 self.quantified(left, &format!("{} ALL", symbol(compare_op)), right, bound)
             }
-            E::InSubquery { expr, subquery, negated } => {
+            E::In { expr, target: ast::InTarget::Subquery(subquery), negated, global: false } => {
                 let test = Piece::atom(format!("({} IN {})", self.operand(expr), self.subquery(subquery)));
                 if *negated { self.not(test) } else { test }
             }

@@ -132,9 +132,8 @@ impl Printer<'_> {
             let (natural, condition) = match constraint {
                 JoinConstraint::On(tree) if self.is_pretty => ("", format!(" ON {}", self.expression(tree, None).text)),
                 JoinConstraint::On(tree) => ("", format!(" ON ({})", self.expression(tree, None).text)),
-                JoinConstraint::Using(names) => {
-                    ("", format!(" USING ({})", names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")))
-                }
+                JoinConstraint::Using(names) => ("", using(names)),
+                JoinConstraint::UsingAlias(names, alias) => ("", format!("{} AS {alias}", using(names))),
                 JoinConstraint::Natural => ("NATURAL ", String::new()),
                 JoinConstraint::None => ("", String::new()),
             };
@@ -229,4 +228,8 @@ impl Printer<'_> {
         let columns: Vec<String> = alias.columns.iter().map(column).collect();
         if columns.is_empty() { String::new() } else { format!("({})", columns.join(", ")) }
     }
+}
+
+fn using(names: &[ast::ObjectName]) -> String {
+    format!(" USING ({})", names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
 }

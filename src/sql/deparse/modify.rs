@@ -222,7 +222,7 @@ impl<'p> Target<'p> {
     fn on_conflict(&self, clause: &ast::OnConflict) -> Option<String> {
         let printer = self.printer;
         let arbiter = match &clause.conflict_target {
-            Some(ast::ConflictTarget::Columns(items)) => {
+            Some(ast::ConflictTarget::Columns { columns: items, predicate: _ }) => {
                 let (mut keys, mut predicate) = (Vec::new(), String::new());
                 for item in items {
                     match markers::list_item(item) {

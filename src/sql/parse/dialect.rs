@@ -146,23 +146,10 @@ impl Postgres {
 
     /// An expression where `sqlparser` asks for one.
     fn whole_expression(&self, parser: &mut Parser<'_>) -> Step<ast::Expr> {
-        let follows_select = parser.index() > 0 && tokens::text(parser.get_current_token()) == "select";
-        if follows_select && ends_select_list(parser) {
-            return Ok(ast::Expr::Tuple(Vec::new()));
-        }
         let tree = self.expression(parser)?;
         // `sqlparser` would go on with these.
         if matches!(peek(parser, 0), "." | "[") { self.syntax_error(parser) } else { Ok(tree) }
     }
-}
-
-/// Whether the list of a SELECT is empty although no FROM follows. An empty row stands in for it until names are checked.
-fn ends_select_list(parser: &Parser<'_>) -> bool {
-    let clauses = ["where", "group", "having", "window", "order", "limit", "offset", "fetch", "for", "into"];
-    let next = peek(parser, 0);
-    parser.peek_token_ref().token == Token::EOF
-        || matches!(next, ")" | "union" | "intersect" | "except")
-        || clauses.contains(&next)
 }
 
 /// Turns on optional parts of `sqlparser`'s grammar.
@@ -221,6 +208,7 @@ impl Dialect for Postgres {
         supports_alter_column_type_using
         supports_array_typedef_with_brackets
         supports_create_index_with_clause
+        supports_cte_materialization
         supports_empty_projections
         supports_exclude_constraint
         supports_filter_during_aggregation

@@ -318,12 +318,13 @@ impl Postgres {
         let negated = accept(parser, "not");
         if accept(parser, "in") {
             if operand::is_subquery(parser) {
-                return Ok(Expr::InSubquery { expr, subquery: self.subquery(parser)?, negated });
+                let target = ast::InTarget::Subquery(self.subquery(parser)?);
+                return Ok(Expr::In { expr, target, negated, global: false });
             }
             self.expect(parser, "(")?;
             let list = self.expressions(parser)?;
             self.expect(parser, ")")?;
-            return Ok(Expr::InList { expr, list, negated });
+            return Ok(Expr::In { expr, target: ast::InTarget::List(list), negated, global: false });
         }
         if accept(parser, "between") {
             let span = parser.peek_token_ref().span;

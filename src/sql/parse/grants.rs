@@ -164,7 +164,7 @@ fn targets(reader: &mut Reader<'_, '_>) -> Result<(ObjectKind, Targets)> {
     }
     // The word for a kind may also be the name of a table.
     let is_name = matches!(dialect::peek(reader.parser, 1), "to" | "from" | "," | ".");
-    let word = Some(reader.peek(0)).filter(|_| !is_name).unwrap_or_default();
+    let word = if is_name { "" } else { reader.peek(0) };
     refuse_other_kind(word)?;
     let (kind, object_kind) = match word {
         "sequence" => (Kind::Sequence, ObjectKind::Sequence),

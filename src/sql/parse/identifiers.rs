@@ -17,7 +17,7 @@ const NODE_UNITS: usize = 50;
 
 enum Wrong {
     Reserved(Location),
-    /// `sqlparser` keeps no location for these.
+    /// `sqlparser` keeps no location for a string that is an alias.
     String(String),
 }
 
@@ -55,14 +55,6 @@ impl VisitorMut for Names<'_> {
             }
             _ => ControlFlow::Continue(()),
         }
-    }
-
-    fn pre_visit_select(&mut self, select: &mut ast::Select) -> ControlFlow<Wrong> {
-        if matches!(select.projection.as_slice(), [ast::SelectItem::UnnamedExpr(ast::Expr::Tuple(row))] if row.is_empty())
-        {
-            select.projection.clear();
-        }
-        ControlFlow::Continue(())
     }
 
     fn pre_visit_expr(&mut self, tree: &mut ast::Expr) -> ControlFlow<Wrong> {

@@ -88,7 +88,9 @@ impl Finder<'_> {
                 self.compared(expr, low);
                 self.compared(expr, high);
             }
-            Expr::InList { expr, list, negated: _ } => list.iter().for_each(|item| self.compared(expr, item)),
+            Expr::In { expr, target: ast::InTarget::List(list), negated: _, global: _ } => {
+                list.iter().for_each(|item| self.compared(expr, item))
+            }
             Expr::AnyOp { left, compare_op: B::Eq, right, is_some: _ } => match &**right {
                 Expr::Array(array) => array.elem.iter().for_each(|item| self.compared(left, item)),
                 array => self.compared(left, array),

@@ -22,8 +22,6 @@ pub(super) const EXCLUDE: &str = "\0exclude ";
 pub(super) const ROWS_FROM: &str = "\0rows from";
 /// Follows a call of ROWS FROM with its column definitions, each as `name => NULL::type`.
 pub(super) const COLUMNS: &str = "\0columns";
-/// Qualifies a last name in USING, which is the alias of the join.
-pub(super) const USING_ALIAS: &str = "\0alias";
 /// The first item of GROUP BY DISTINCT.
 pub(super) const DISTINCT_SETS: &str = "\0distinct";
 /// A WITH query that follows the one with this clause. Its columns are those of BY, then the one of SET.
@@ -176,13 +174,6 @@ pub fn symmetric_bound(low: &ast::Expr) -> Option<&ast::Expr> {
         (SYMMETRIC, [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(bound))]) => Some(bound),
         _ => None,
     }
-}
-
-/// The columns of `USING (…) AS alias` and the alias; `None` without an alias.
-pub fn using_alias(list: &[ast::ObjectName]) -> Option<(&[ast::ObjectName], &ast::Ident)> {
-    let (last, columns) = list.split_last()?;
-    let [ast::ObjectNamePart::Identifier(marker), alias] = last.0.as_slice() else { return None };
-    (marker.value == USING_ALIAS).then_some((columns, alias.as_ident()?))
 }
 
 /// Whether GROUP BY has DISTINCT, and its items.

@@ -3,9 +3,7 @@
 //! Each such clause becomes a marker, a quoted name that no client can write, in a place where `sqlparser` takes a name.
 
 use super::{
-    markers::{
-        COLUMNS, COUNT_IN_LIMIT, CYCLE, DISTINCT_SETS, EXCLUDE, ROWS_FROM, SEARCH_BREADTH, SEARCH_DEPTH, USING_ALIAS,
-    },
+    markers::{COLUMNS, COUNT_IN_LIMIT, CYCLE, DISTINCT_SETS, EXCLUDE, ROWS_FROM, SEARCH_BREADTH, SEARCH_DEPTH},
     tokens::{self, at, is_name, quoted, unquoted},
 };
 use crate::base::fiber;
@@ -109,7 +107,6 @@ impl Adapter<'_> {
             (")" | "ordinality", "as", "(") => self.column_definitions(index),
             ("from" | "join" | "lateral" | "," | "(", "rows", "from") => self.rows_from(index),
             ("row" | "preceding" | "following", "exclude", _) => self.exclusion(index),
-            (_, "using", "(") => self.using_alias(index + 1),
             ("group", "by", "distinct") => {
                 self.replace(index + 1..index + 2, [marker(DISTINCT_SETS), Token::Comma]);
                 None
@@ -214,17 +211,6 @@ impl Adapter<'_> {
         }
         self.replace(index..end, []);
         Some(end)
-    }
-
-    /// `USING (columns) AS alias`
-    fn using_alias(&mut self, open: usize) -> Option<usize> {
-        let close = self.after_names(open + 1, ",")?;
-        if (self.text(close), self.text(close + 1)) != (")", "as") || !self.is_name(close + 2) {
-            return None;
-        }
-        let alias = self.tokens[close + 2].token.clone();
-        self.replace(close..close + 3, [Token::Comma, marker(USING_ALIAS), Token::Period, alias, Token::RParen]);
-        Some(close + 3)
     }
 
     /// `SEARCH order FIRST BY columns SET column`

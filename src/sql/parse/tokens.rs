@@ -11,7 +11,10 @@ use super::{
     source::Source,
     strings,
 };
-use crate::{base::limits::IDENTIFIER_BYTES_MAX, error::Result};
+use crate::{
+    base::{limits::IDENTIFIER_BYTES_MAX, unicode::lower_text},
+    error::Result,
+};
 use sqlparser::{
     keywords::Keyword,
     tokenizer::{Span, Token, TokenWithSpan, Word},
@@ -87,7 +90,7 @@ impl OddNames {
         if name.len() > IDENTIFIER_BYTES_MAX {
             self.long.push(name.clone());
         }
-        if word.quote_style.is_none() && !name.is_ascii() && name.to_lowercase() != *name {
+        if word.quote_style.is_none() && !name.is_ascii() && lower_text(name) != *name {
             self.with_capitals.insert(name.clone());
         }
     }
@@ -98,7 +101,7 @@ fn token(source: &Source, lexeme: &Lexeme<'_>, scanner: &mut Scanner<'_>) -> Res
     Ok(match lexeme.kind {
         Kind::Word => {
             let name = text.to_ascii_lowercase();
-            unquoted(if source.unicode_folded.contains(&name) { name.to_lowercase() } else { name })
+            unquoted(if source.unicode_folded.contains(&name) { lower_text(&name) } else { name })
         }
         Kind::QuotedName => quoted(strings::name(text)?),
         Kind::UnicodeName => quoted(unicode(source, &strings::name(text)?, scanner)?),

@@ -262,7 +262,7 @@ impl ReadProgram {
     /// Counts a run of the statement, and tells whether it is to use the program.
     pub fn is_due(&self) -> bool {
         self.range().into_iter().for_each(RangeRead::count_run);
-        self.pause.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1)).is_err()
+        self.pause.try_update(Relaxed, Relaxed, |runs| runs.checked_sub(1)).is_err()
     }
 
     /// Notes that it has proved long.

@@ -25,6 +25,12 @@ use rustls::{
 };
 use std::{sync::Arc, time::Duration};
 
+/// The algorithms of all TLS connections. None of its key exchanges is post-quantum.
+#[expect(deprecated, reason = "the provider with post-quantum algorithms would add a large C library to every build")]
+pub fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// The protocol's name in the handshake: other programs' QUIC does not get through.
 const PROTOCOL: &[u8] = b"distdb";
 /// What errors call the files.
@@ -132,7 +138,7 @@ impl Credentials {
         now: u64,
         verify: impl Fn(Arc<RootCertStore>, Arc<CryptoProvider>, UnixTime) -> Result<(), rustls::Error>,
     ) -> Result<Validity> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let verify = |roots| verify(roots, provider.clone(), UnixTime::since_unix_epoch(Duration::from_secs(now)));
         verify(self.roots(0)?.store).map_err(|error| refused(own, explain(&error)))?;
         let signers = certificates(&self.authority, AUTHORITY)?.into_iter().filter(|authority| {
@@ -203,7 +209,7 @@ impl Credentials {
         let chain = certificates(&self.certificate, CLIENT)?;
         let Some((own, between)) = chain.split_first() else { return Err(refused(CLIENT, "it is empty")) };
         let name = ServerName::try_from(host).map_err(|error| refused(CLIENT, error))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let verifier = WebPkiServerVerifier::builder_with_provider(self.roots(now)?.store, provider).build();
         let (verifier, now) = (verifier.map_err(|error| refused(AUTHORITY, error))?, Duration::from_secs(now));
         match verifier.verify_server_cert(own, between, &name, &[], UnixTime::since_unix_epoch(now)) {
@@ -223,7 +229,7 @@ impl Credentials {
         chain: Vec<CertificateDer<'static>>,
     ) -> Result<Tls> {
         let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| refused(own_key, error))?;
-        let mut provider = rustls::crypto::ring::default_provider();
+        let mut provider = crypto_provider();
         // First the fastest, which is as strong as the keys of the certificates.
         provider.cipher_suites.sort_by_key(|suite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
         let provider = Arc::new(provider);

@@ -44,7 +44,7 @@ mod tests;
 pub use answerer::{Chunks, Reply, Request};
 pub use class::Class;
 pub use clients::{Admission, Admitted, ClientHandler};
-pub use credentials::Credentials;
+pub use credentials::{Credentials, crypto_provider};
 pub use link::LinkState;
 pub use metrics::Received;
 pub use options::{Options, Role, VERSIONS};

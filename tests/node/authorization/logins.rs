@@ -31,7 +31,7 @@ type Secured = StreamOwned<ClientConnection, TcpStream>;
 fn secure(mut socket: TcpStream, root: &Path, name: &'static str) -> io::Result<Secured> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(root).unwrap()).unwrap();
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(distdb::transport::crypto_provider()));
     let config =
         builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
     let mut connection = ClientConnection::new(Arc::new(config), name.try_into().unwrap()).unwrap();

@@ -103,7 +103,7 @@ fn fill(table: &str) -> String {
 
 /// Writes each key to a table with two replicas and to one with three, in one transaction.
 async fn write_pairs(mut client: Client, first: i64, acknowledged: Rc<RefCell<BTreeSet<i64>>>) {
-    for key in first.. {
+    for key in first..i64::MAX {
         client.env.sleep(Duration::from_millis(client.random.below(80))).await;
         let text = format!("BEGIN; INSERT INTO twos VALUES ({key}); INSERT INTO threes VALUES ({key}); COMMIT");
         match client.run(&text).await {

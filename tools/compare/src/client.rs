@@ -8,7 +8,7 @@ use crate::{
     tally::Tally,
     workload::{Choice, Operation, Workload},
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::time::Duration;
 
 /// See the module.

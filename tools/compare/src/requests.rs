@@ -5,7 +5,7 @@ use crate::{
     rows::{Key, Order, key, missing_key, mix},
     workload::{Choice, Operation, Workload},
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use rand_distr::{Distribution, Zipf};
 use std::ops::Range;
 

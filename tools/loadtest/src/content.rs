@@ -25,10 +25,10 @@ impl Content {
 
     /// Compares text with [`Content::payload`], without making that.
     pub fn is_payload(&self, id: u64, version: u64, text: &str) -> bool {
-        let (mut found, mut pieces) = (text.as_bytes().chunks_exact(PIECE_BYTES), self.pieces(id, version));
+        let ((found, rest), mut pieces) = (text.as_bytes().as_chunks::<PIECE_BYTES>(), self.pieces(id, version));
         text.len() == self.value_bytes
-            && found.all(|found| pieces.next().is_some_and(|piece| piece == found))
-            && pieces.next().is_some_and(|piece| piece.starts_with(found.remainder()))
+            && found.iter().all(|found| pieces.next() == Some(*found))
+            && pieces.next().is_some_and(|piece| piece.starts_with(rest))
     }
 
     fn pieces(&self, id: u64, version: u64) -> impl Iterator<Item = [u8; PIECE_BYTES]> {

@@ -4,7 +4,7 @@
 //! transfers that it adds and of the versions that it writes. So no run can mistake another's write for its own.
 
 use crate::content::mix;
-use rand::Rng;
+use rand::RngExt;
 use rand_distr::{Distribution as _, Zipf};
 use std::{collections::BTreeSet, ops::Range};
 
@@ -54,7 +54,7 @@ impl Chooser {
     }
 
     /// A row below `rows`, which is at least 1.
-    pub fn choose(&self, rng: &mut impl Rng, rows: u64) -> u64 {
+    pub fn choose(&self, rng: &mut impl RngExt, rows: u64) -> u64 {
         let rank = |rng: &mut _| self.zipf.map_or(0, |zipf| (zipf.sample(rng) as u64).saturating_sub(1));
         match self.distribution {
             Distribution::Uniform => rng.random_range(0..rows),
@@ -81,11 +81,11 @@ pub trait RowSource {
         (0..count).map(|_| self.new_id()).collect()
     }
 
-    fn choose(&self, rng: &mut impl Rng) -> u64 {
+    fn choose(&self, rng: &mut impl RngExt) -> u64 {
         self.id_of_choice(self.chooser().choose(rng, self.choices()))
     }
 
-    fn choose_batch(&self, rng: &mut impl Rng, count: u64) -> Vec<u64> {
+    fn choose_batch(&self, rng: &mut impl RngExt, count: u64) -> Vec<u64> {
         let (choices, mut chosen) = (self.choices(), BTreeSet::new());
         for _ in 0..count.min(choices) {
             // Drawing from the same distribution again might never end: a skewed one does not reach every row.

@@ -17,7 +17,7 @@ pub use session::Session;
 
 use crate::content::mix;
 use parse::Script;
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use std::{
     collections::BTreeMap,
     io::Read,

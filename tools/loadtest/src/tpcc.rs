@@ -10,7 +10,7 @@ pub mod tables;
 mod tests;
 
 use crate::operation::{Answer, Effect, Failure, Kind};
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use std::{
     ops::Range,
     sync::{

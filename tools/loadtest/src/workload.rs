@@ -16,7 +16,7 @@ use crate::{
     tally::Padded,
     tpcc::Tpcc,
 };
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,

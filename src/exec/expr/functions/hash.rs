@@ -9,14 +9,14 @@ pub(super) fn hash(bytes: &[u8], seed: u64) -> u64 {
         state[1] = state[1].wrapping_add(seed as u32);
         mix(&mut state);
     }
-    let mut blocks = bytes.chunks_exact(12);
-    for block in &mut blocks {
-        for (word, four) in state.iter_mut().zip(block.chunks_exact(4)) {
-            *word = word.wrapping_add(u32::from_le_bytes([four[0], four[1], four[2], four[3]]));
+    let (blocks, remainder) = bytes.as_chunks::<12>();
+    for block in blocks {
+        for (word, four) in state.iter_mut().zip(block.as_chunks().0) {
+            *word = word.wrapping_add(u32::from_le_bytes(*four));
         }
         mix(&mut state);
     }
-    for (place, &byte) in blocks.remainder().iter().enumerate() {
+    for (place, &byte) in remainder.iter().enumerate() {
         // The lowest byte of the last word stays free.
         let place = if place < 8 { place } else { place + 1 };
         state[place / 4] = state[place / 4].wrapping_add(u32::from(byte) << (8 * (place % 4)));

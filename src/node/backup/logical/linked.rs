@@ -61,7 +61,7 @@ impl Layout for Linked {
             let Err(damage) = chunk.read(&self.store, other) else { return Ok(placed) };
             private::remove(&path).map_err(doing)?;
             // An interrupted backup may well have a torn file.
-            placed.damage.extend(Some(damage).filter(|_| !other.ends_with(PARTIAL)));
+            placed.damage.extend((!other.ends_with(PARTIAL)).then_some(damage));
         }
         // The folder is renamed as a whole, so its files need no atomic write of their own.
         let compressed = lz4_flex::block::compress(rows);

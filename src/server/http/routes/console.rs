@@ -26,7 +26,7 @@ static WITHOUT_CONSOLE: &[Asset] = &[(
     "/",
     "text/html; charset=utf-8",
     b"<!doctype html>\n<html lang=\"en\">\n<title>distdb</title>\n<h1>distdb</h1>\n\
-      <p>This binary was built without the console. Install Node.js 18 or later and npm, \
+      <p>This binary was built without the console. Install Node.js 26 or later and npm, \
       then run <code>touch build.rs</code> and build again.</p>\n\
       <p>The API works without it: see <a href=\"/openapi.json\">/openapi.json</a>.</p>\n</html>\n",
 )];

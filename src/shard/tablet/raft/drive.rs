@@ -54,7 +54,7 @@ impl Replicas {
 
     async fn drive(&self) {
         let (mut duties, deferring) = (Duties::default(), Rc::default());
-        for round in 1u64.. {
+        for round in 1..u64::MAX {
             let next = self.0.queue.borrow_mut().pop_front();
             let Some(replica) = next else {
                 self.send_parcels();

@@ -40,15 +40,19 @@ const PARTITIONS_PER_NODE_DEFAULT: u16 = 64;
 const BOUNDS_BYTES_MAX: usize = 1 << 20;
 
 /// The name of a placement option, without its aliases; `None` for any other parameter.
-pub(super) fn option_name(key: &ast::Ident) -> Option<&'static str> {
-    let name = names::fold(key);
-    let name = if name == "rf" { "replication_factor" } else { &name };
+pub(super) fn option_name(name: &str) -> Option<&'static str> {
+    let name = if name == "rf" { "replication_factor" } else { name };
     OPTIONS.iter().copied().chain(MODE_OPTIONS.iter().map(|(option, _)| *option)).find(|option| *option == name)
 }
 
 /// Whether a table option says how the table is partitioned, replicated or stored.
 pub fn is_placement_option(name: &str) -> bool {
-    option_name(&ast::Ident::with_quote('"', name)).is_some()
+    option_name(name).is_some()
+}
+
+/// The name of a parameter in WITH, with its namespace if it has one.
+pub(super) fn parameter_name(key: &ast::ObjectName) -> String {
+    Vec::from_iter(key.0.iter().filter_map(ast::ObjectNamePart::as_ident).map(names::fold)).join(".")
 }
 
 /// The hint for a parameter that a table does not have.
@@ -68,7 +72,7 @@ impl<'t> PlacementOptions<'t> {
         for parameter in parameters {
             fiber::charge(500);
             let ast::SqlOption::KeyValue { key, value } = parameter else { continue };
-            let Some(name) = option_name(key) else { continue };
+            let Some(name) = option_name(&parameter_name(key)) else { continue };
             if options.get(name).is_some() {
                 let hint = "Give each option once; rf is another name for replication_factor.";
                 return Err(invalid(format!("parameter \"{name}\" specified more than once"), hint));

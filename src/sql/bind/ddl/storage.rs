@@ -88,7 +88,7 @@ pub(super) fn table_parameters<'t>(
     span: Span,
 ) -> Result<(PlacementOptions<'t>, Vec<String>)> {
     let is_placement = |option: &ast::SqlOption| match option {
-        ast::SqlOption::KeyValue { key, value: _ } => placement::option_name(key).is_some(),
+        ast::SqlOption::KeyValue { key, value: _ } => placement::is_placement_option(&placement::parameter_name(key)),
         _ => false,
     };
     let parameters = options.iter().filter(|option| !is_placement(option));
@@ -126,8 +126,10 @@ fn check_parameters<'t>(
         fiber::charge(500);
         let malformed = || no_such_clause(source, "WITH", "anything but parameters with constant values", span);
         let (name, value) = match parameter {
-            ast::SqlOption::KeyValue { key, value } => (names::fold(key), constant(value).ok_or_else(malformed)?),
-            ast::SqlOption::Ident(key) => (names::fold(key), "true".to_owned()),
+            ast::SqlOption::KeyValue { key, value } => {
+                (placement::parameter_name(key), constant(value).ok_or_else(malformed)?)
+            }
+            ast::SqlOption::Ident(key) => (placement::parameter_name(key), "true".to_owned()),
             _ => return Err(malformed()),
         };
         let own_name = name.strip_prefix("toast.").filter(|name| name.contains("vacuum")).unwrap_or(&name);

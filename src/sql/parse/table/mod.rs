@@ -146,7 +146,7 @@ fn partition_by(reader: &mut Reader<'_, '_>) -> Result<Option<ast::Expr>> {
 /// `(name [= value], …)`
 fn parameters(reader: &mut Reader<'_, '_>) -> Result<Vec<ast::SqlOption>> {
     let parameter = |reader: &mut Reader<'_, '_>| {
-        let key = ast::Ident::with_quote('"', parameter_name(reader)?);
+        let key = ast::ObjectName::from(ast::Ident::with_quote('"', parameter_name(reader)?));
         if !reader.accept_token(&Token::Eq) {
             return Ok(ast::SqlOption::Ident(key));
         }

@@ -145,7 +145,7 @@ impl RangeRead {
 
     /// Counts a run of the statement.
     pub fn count_run(&self) {
-        let _ = self.oracle_runs.fetch_update(Relaxed, Relaxed, |runs| runs.checked_sub(1));
+        let _ = self.oracle_runs.try_update(Relaxed, Relaxed, |runs| runs.checked_sub(1));
     }
 
     /// Whether a run without the oracle is possible, and likely to succeed.
@@ -173,6 +173,6 @@ impl RangeRead {
 
     /// Notes that too few entries have passed the conditions. False if no more are to be read.
     pub fn widen(&self) -> bool {
-        self.doublings.fetch_update(Relaxed, Relaxed, |times| (times < DOUBLINGS_MAX).then_some(times + 1)).is_ok()
+        self.doublings.try_update(Relaxed, Relaxed, |times| (times < DOUBLINGS_MAX).then_some(times + 1)).is_ok()
     }
 }

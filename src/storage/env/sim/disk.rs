@@ -50,7 +50,7 @@ struct Unsafe {
 
 impl Unsafe {
     fn sectors(&self) -> impl Iterator<Item = (u64, &[u8])> {
-        let sectors = (self.first..).zip(self.bytes.chunks_exact(SECTOR));
+        let sectors = (self.first..).zip(self.bytes.as_chunks::<SECTOR>().0.iter().map(|sector| &sector[..]));
         sectors.filter(|(sector, _)| !self.gone.contains(sector))
     }
 

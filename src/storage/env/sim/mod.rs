@@ -323,8 +323,7 @@ impl Handle {
     /// Stops the node; nothing of it goes on.
     pub(super) async fn halt(&self, message: &str) -> ! {
         self.stop(message);
-        pending::<std::convert::Infallible>().await;
-        unreachable!("a future that never ends has ended")
+        pending().await
     }
 
     fn stop(&self, reason: &str) {

@@ -34,7 +34,7 @@ impl RealTime {
         let key = client.random.below(KEYS);
         for number in numbers {
             client.disconnect();
-            let value = Some(number).filter(|_| !client.random.one_in(6));
+            let value = (!client.random.one_in(6)).then_some(number);
             self.write((key, number), value, client).await;
         }
         let began = client.env.now();

@@ -2,7 +2,7 @@
 
 use super::value::Value::{self, Boolean, Double, Integer};
 use crate::{content::mix, progress};
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use rand_distr::{StandardNormal, Zipf};
 use std::cmp::Ordering;
 

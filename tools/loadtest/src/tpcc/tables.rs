@@ -1,7 +1,7 @@
 //! The nine tables of TPC-C, and the rows that they begin with (clause 4.3), as text for COPY.
 
 use super::{C_LAST_LOAD, DISTRICTS, Scale, last_name, non_uniform};
-use rand::{Rng, distr::Alphanumeric, rngs::SmallRng, seq::SliceRandom};
+use rand::{RngExt, distr::Alphanumeric, rngs::SmallRng, seq::SliceRandom};
 use std::{fmt::Write, ops::RangeInclusive};
 
 /// Each customer has paid this once.

@@ -202,14 +202,14 @@ fn level_zero_moves(state: &State, options: &Options) -> Option<Choice> {
 fn resting_level(state: &State, table: &TableMeta, from: usize, options: &Options) -> usize {
     let overlapped = |level: usize| overlapping(state, level, table.smallest(), table.largest());
     let mut target = from;
-    for level in from + 1..LEVELS {
+    for (level, tables) in state.levels.iter().enumerate().skip(from + 1) {
         let below: u64 = overlapped(level + 1).iter().map(|table| table.weight()).sum();
         if !overlapped(level).is_empty() || below > GRANDPARENT_TABLES_MAX * options.table_bytes {
             break;
         }
         target = level;
         // Where it fits, it stays: deeper levels are for what pushes it there.
-        let bytes: u64 = state.levels[level].iter().map(|table| table.weight()).sum();
+        let bytes: u64 = tables.iter().map(|table| table.weight()).sum();
         if bytes + table.weight() <= options.level_bytes_max(level) {
             break;
         }
