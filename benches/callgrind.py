@@ -4,6 +4,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import cache
 from typing import TypeVar
 
 # From 8 KiB on glibc copies with `rep movsb`, which valgrind counts once for each byte. The count of the driver's reads would then
@@ -11,7 +12,7 @@ from typing import TypeVar
 COMMAND = ["env", f"GLIBC_TUNABLES=glibc.cpu.x86_rep_movsb_threshold={1 << 30}"]
 COMMAND += ["valgrind", "-q", "--tool=callgrind", "--dump-instr=yes", "--dump-line=no"]
 COMMAND += ["--compress-pos=no", "--compress-strings=no"]
-ALLOCATES = re.compile(r"mi_(malloc|zalloc|realloc)_aligned$")
+ALLOCATES = re.compile(r"mi_((malloc|zalloc|realloc)(_aligned)?|w[mz]alloc_small)$")
 COPIES = re.compile("_*mem(cpy|move)")
 # A call graph leaves out what costs an operation fewer instructions.
 SHOWN_MIN = 20
@@ -45,8 +46,7 @@ class Profile:
                 profile.within[edge] += sum(map(int, next(lines).split()[1:2]))
             elif "=" in line:
                 key, value = line.split("=", 1)
-                # The suffix is the depth of a recursion.
-                current[key] = re.sub(r"'\d+$", "", value)
+                current[key] = plain_name(value) if key in ("fn", "cfn") else value
         return profile
 
     def subtract(self, other: "Profile") -> None:
@@ -96,6 +96,27 @@ class Profile:
                 for callee in callees[function]:
                     cost, calls = (counts[function, callee] / operations for counts in (self.within, self.calls))
                     yield f"    {cost:.0f} in {calls:.1f} calls of {short(callee)}"
+
+
+@cache
+def plain_name(symbol: str) -> str:
+    """Leaves out type arguments, so that a library's function is not taken for that of the type which it is applied to."""
+    # The suffix is the depth of a recursion.
+    symbol = re.sub(r"\{closure#\d+\}", "{{closure}}", re.sub(r"'\d+$", "", symbol))
+    # The text so far, and that within each open bracket.
+    levels = [""]
+    for piece in re.split(r"(<|(?<!-)>)", symbol):
+        if piece == "<":
+            levels.append("")
+        elif piece != ">" or len(levels) == 1:
+            levels[-1] += piece
+        else:
+            inner = levels.pop()
+            if re.search(r"[\w:]$", levels[-1]):
+                levels[-1] = levels[-1].removesuffix("::")
+            else:
+                levels[-1] += f"<{inner}>" if " as " in inner else inner
+    return "<".join(levels)
 
 
 def short(function: str) -> str:

@@ -6,18 +6,18 @@ import unittest
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "benches"))
-from callgrind import ALLOCATES, Profile
+from callgrind import ALLOCATES, Profile, plain_name
 from instructions import PERIODIC, over_budget, regressions
 
 DUMP = """ob=distdb
 fn=distdb::kv::get
 0x1000 300
-cfn=mi_malloc_aligned
+cfn=mi_wmalloc_small
 calls=4 0x2000
 0x1004 200
 fn=distdb::kv::get'2
 0x1000 50
-fn=mi_malloc_aligned
+fn=mi_wmalloc_small
 0x2000 200
 """
 
@@ -40,10 +40,19 @@ class Counting(unittest.TestCase):
         self.assertEqual(profile.by_layer(), {"kv": 175, "allocator": 100})
         self.assertEqual(profile.calls_of(ALLOCATES), 2)
 
+    def test_names_have_no_type_arguments(self):
+        for symbol, expected in [
+            ("<distdb::Reading>::sample_since'2", "distdb::Reading::sample_since"),
+            ("<alloc::vec::Vec<distdb::Row>>::push", "alloc::vec::Vec::push"),
+            ("core::mem::drop::<fn() -> u8, <distdb::A as B>::f::{closure#1}>", "core::mem::drop"),
+            ("<distdb::Scan<u8> as Iterator>::next::{closure#0}", "<distdb::Scan as Iterator>::next::{{closure}}"),
+        ]:
+            self.assertEqual(plain_name(symbol), expected)
+
     def test_only_whole_periodic_tasks_are_set_apart(self):
-        task = "distdb_shard::shard::demand::measure::{{closure}}"
-        for callee, expected in [(task, 200), (task + "::{{closure}}", 0), ("distdb::kv::put", 0)]:
-            profile = Profile.parse(DUMP.replace("mi_malloc_aligned", callee).splitlines())
+        task = "distdb_shard::shard::demand::measure::{closure#0}"
+        for callee, expected in [(task, 200), (task + "::{closure#1}", 0), ("distdb::kv::put", 0)]:
+            profile = Profile.parse(DUMP.replace("mi_wmalloc_small", callee).splitlines())
             self.assertEqual(profile.instructions_in(PERIODIC), expected, callee)
 
     def test_five_percent_more_instructions_fail(self):
