@@ -2,7 +2,8 @@
 //! share it.
 
 use super::invalid;
-use crate::{Error, Result, transport::crypto_provider};
+pub(crate) use crate::transport::crypto_provider;
+use crate::{Error, Result};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
     client::{

@@ -9,10 +9,9 @@ use self::failure::{Failure, Refusal};
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
-    config::client_tls::{read_roots, system_roots},
+    config::client_tls::{crypto_provider, read_roots, system_roots},
     env,
     node::backup::store::{IN_FLIGHT, Objects, random},
-    transport::crypto_provider,
 };
 use rusty_s3::{S3Action, actions::ListObjectsV2};
 use std::{
