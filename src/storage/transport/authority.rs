@@ -80,6 +80,11 @@ fn failed(error: rcgen::Error) -> Error {
 }
 
 /// The same name gives the same parameters but for the validity: what a signature needs of its authority.
+/// Not rcgen's default, P-384, which makes every handshake slower.
+fn new_key() -> Result<KeyPair> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)
+}
+
 fn authority_params(cluster: &str) -> Result<CertificateParams> {
     let mut params = CertificateParams::new(vec![identity::authority_name(cluster)?]).map_err(failed)?;
     params.distinguished_name.push(DnType::CommonName, format!("distdb authority of {cluster}"));
@@ -92,7 +97,7 @@ fn authority_params(cluster: &str) -> Result<CertificateParams> {
 pub fn create(cluster: &str, validity: Validity) -> Result<Pair> {
     let mut params = authority_params(cluster)?;
     validity.apply(&mut params);
-    let key = KeyPair::generate().map_err(failed)?;
+    let key = new_key()?;
     let certificate = params.self_signed(&key).map_err(failed)?;
     Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
@@ -141,7 +146,7 @@ fn sign(
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     validity.apply(&mut params);
-    let key = KeyPair::generate().map_err(failed)?;
+    let key = new_key()?;
     let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
     Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
@@ -172,7 +177,7 @@ pub fn self_signed(label: &str, hosts: &BTreeSet<String>, validity: Validity) ->
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.is_ca = IsCa::ExplicitNoCa;
     validity.apply(&mut params);
-    let key = KeyPair::generate().map_err(failed)?;
+    let key = new_key()?;
     Ok(Pair { certificate: params.self_signed(&key).map_err(failed)?.pem(), key: key.serialize_pem() })
 }
 
