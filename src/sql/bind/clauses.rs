@@ -203,6 +203,10 @@ pub(super) fn select_clauses<'t>(source: &SourceText, select: &'t ast::Select) -
         return Err(source.error(SqlState::SYNTAX_ERROR, "SELECT ... INTO is not allowed here", span));
     }
     let distinct_on = match distinct {
+        // With FROM, only DISTINCT ON gets here. PostgreSQL refuses that too, but released versions accept it.
+        Some(ast::Distinct::Distinct | ast::Distinct::On(_)) if projection.is_empty() && from.is_empty() => {
+            return Err(other_dialect(source, "DISTINCT without a select list", span));
+        }
         Some(ast::Distinct::On(keys)) if keys.is_empty() => return Err(other_dialect(source, "DISTINCT ON ()", span)),
         Some(ast::Distinct::On(keys)) => &keys[..],
         _ => &[],

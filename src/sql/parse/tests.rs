@@ -357,3 +357,16 @@ fn change(text: &mut String, random: &mut Random) {
         }
     }
 }
+
+#[test]
+fn statements_that_only_the_grammar_knows_are_refused_with_a_hint() {
+    let world = world();
+    for (text, name) in [
+        ("CREATE RULE r AS ON INSERT TO t DO NOTHING", "CREATE RULE"),
+        ("ALTER FOREIGN TABLE t ADD COLUMN z int", "ALTER FOREIGN TABLE"),
+    ] {
+        let Err(error) = world.prepare(text) else { panic!("{text} is accepted") };
+        assert_eq!(error.state().as_str(), "0A000", "{text}");
+        assert!(error.message().starts_with(name) && error.hint().is_some(), "{error:?}");
+    }
+}

@@ -115,6 +115,8 @@ impl Reader<'_, '_> {
         let expected: &[&str] = match *statement {
             // Those that are well-formed were read by hand.
             ast::Statement::CreateTable(_) | ast::Statement::CreateIndex(_) | ast::Statement::CreateView(_) => &[],
+            // As syntax errors, these get their names and hints from `unsupported`.
+            ast::Statement::CreateRule(_) | ast::Statement::AlterTable(_) => &[],
             ast::Statement::CreateSchema { .. } => &["schema"],
             ast::Statement::CreateDatabase { .. } => &["database"],
             _ => &[tokens::text(second)],

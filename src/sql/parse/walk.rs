@@ -31,7 +31,6 @@ macro_rules! hooks {
 }
 
 hooks! {
-    BeforeSelect: pre_visit_select(ast::Select),
     BeforeIdent: pre_visit_ident(ast::Ident),
     BeforeExpr: pre_visit_expr(ast::Expr),
     AfterExpr: post_visit_expr(ast::Expr),

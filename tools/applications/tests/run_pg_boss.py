@@ -1,4 +1,4 @@
-"""Sends jobs with pg-boss, completes them in four loops, and runs its maintenance. It needs Node.js 22."""
+"""Sends jobs with pg-boss, completes them in four loops, and runs its maintenance. It needs Node.js 26."""
 
 from pathlib import Path
 
