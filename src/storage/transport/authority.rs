@@ -79,12 +79,12 @@ fn failed(error: rcgen::Error) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot make the certificate: {error}"))
 }
 
-/// The same name gives the same parameters but for the validity: what a signature needs of its authority.
 /// Not rcgen's default, P-384, which makes every handshake slower.
 fn new_key() -> Result<KeyPair> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)
 }
 
+/// The same name gives the same parameters but for the validity: what a signature needs of its authority.
 fn authority_params(cluster: &str) -> Result<CertificateParams> {
     let mut params = CertificateParams::new(vec![identity::authority_name(cluster)?]).map_err(failed)?;
     params.distinguished_name.push(DnType::CommonName, format!("distdb authority of {cluster}"));
