@@ -167,6 +167,32 @@ fn every_fixture_opens_whole() {
     names.iter().for_each(|name| exercise(name));
 }
 
+/// A node that is killed while it removes a replica's tree leaves any of its files.
+#[test]
+fn a_half_removed_tree_is_no_damage_unless_a_replica_uses_it() {
+    let (folder, expected) = unpack("2-cluster.tar.xz");
+    let data = folder.path().join(&expected.nodes[0].data);
+    let list = |dir: &Path| Vec::from_iter(std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()));
+    let tablets = data.join("shard_0/tablets");
+    let tree = list(&tablets).into_iter().filter(|tree| tree.join("CURRENT").exists()).min().unwrap();
+    let is_manifest = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "manifest");
+    let other_slot = tree.with_extension(if tree.extension().is_none() { "1" } else { "" });
+    for leftover in [other_slot, tablets.join("tablet_999999")] {
+        std::fs::create_dir_all(&leftover).unwrap();
+        std::fs::copy(tree.join("CURRENT"), leftover.join("CURRENT")).unwrap();
+    }
+    std::fs::create_dir(tablets.join("tablet_999998")).unwrap();
+    for manifest in list(&tree).into_iter().filter(is_manifest) {
+        std::fs::copy(&manifest, tablets.join("tablet_999998").join(manifest.file_name().unwrap())).unwrap();
+    }
+    inspect_and_scrub(folder.path(), &expected);
+
+    list(&tree).into_iter().filter(is_manifest).for_each(|manifest| std::fs::remove_file(manifest).unwrap());
+    let output = distdb(&["scrub"], &data);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains(&format!("{}/", tree.display())), "the control: {said}");
+}
+
 #[test]
 fn a_stored_slot_has_its_changes_and_stored_rows_expire() {
     use crate::harness::{contains, message};

@@ -60,7 +60,9 @@ impl Folders {
             let tablets = home.join("tablets");
             let replicas = names(&tablets)?.into_iter().filter(|name| name.starts_with("tablet_"));
             let replicas = replicas.map(|name| tablets.join(name)).collect();
-            cores.push(Core { shard, log: self.logs.join(of_shard(shard)), log_end, home, replicas });
+            let mut core = Core { shard, log: self.logs.join(of_shard(shard)), log_end, home, replicas };
+            core.omit_leftovers(env).await;
+            cores.push(core);
         }
         Ok((cores, damage))
     }
@@ -106,6 +108,35 @@ impl Core {
     /// All its trees.
     pub fn trees(&self) -> impl Iterator<Item = &PathBuf> {
         std::iter::once(&self.home).chain(&self.replicas)
+    }
+
+    /// Leaves out the incomplete trees that no replica uses. A node that stops while it removes a tree or receives a snapshot
+    /// leaves one, and its start does not read it. A log that cannot be read whole proves nothing, so then all trees stay.
+    async fn omit_leftovers(&mut self, env: &Env) {
+        let mut unreadable = Vec::new();
+        for tree in &self.replicas {
+            if Stored::read(env, tree).await.is_err() {
+                unreadable.push(tree.clone());
+            }
+        }
+        if !unreadable.is_empty()
+            && let Some(in_use) = self.trees_in_use(env).await
+        {
+            self.replicas.retain(|tree| in_use.contains(tree) || !unreadable.contains(tree));
+        }
+    }
+
+    /// The folders of the replicas by the log. `None` if it is damaged or has no record of any replica.
+    async fn trees_in_use(&self, env: &Env) -> Option<Vec<PathBuf>> {
+        let (from, reached) = self.log_range(env).await.ok()?;
+        let mut recovered: Option<replicas::Recovered> = None;
+        let visit = |end, bytes: &[u8]| match bytes.first() == Some(&replicas::MARK) {
+            true => recovered.get_or_insert_default().visit(end, bytes),
+            false => Ok(()),
+        };
+        crate::storage::log::read(env, &self.log, from, reached, visit).await.ok()?;
+        let tablets = self.home.join("tablets");
+        recovered?.into_logs().map(|log| log.ok().map(|(_, directory, _)| tablets.join(directory))).collect()
     }
 
     /// From where on a start would read the log, and where that ends at least.
