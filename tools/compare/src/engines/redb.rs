@@ -9,7 +9,7 @@ use crate::{
     tally::Tally,
     workload::Durability,
 };
-use redb::{Database, ReadableDatabase, TableDefinition};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const ROWS: TableDefinition<&[u8; KEY_BYTES], &[u8]> = TableDefinition::new("rows");
@@ -69,7 +69,7 @@ impl Session for &Redb {
     }
 
     async fn scan(&self, from: &Key, mut visit: impl FnMut(&[u8], &[u8]) -> bool) -> Result<()> {
-        for row in self.database.begin_read()?.open_table(ROWS)?.range::<&Key>(from..)? {
+        for row in self.database.begin_read()?.open_table(ROWS)?.range(from..)? {
             let (key, value) = row?;
             if !visit(key.value(), value.value()) {
                 break;
