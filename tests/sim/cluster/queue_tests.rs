@@ -1,6 +1,7 @@
 //! Polls of a short queue step over few dead entries, whatever was deleted before.
 
 mod held_jobs;
+mod many_queues;
 mod writers;
 
 use super::{

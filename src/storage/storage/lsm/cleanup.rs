@@ -8,6 +8,7 @@
 //! It waits until the horizon has passed all that was written by then, flushes the memtable, and compacts the affected key ranges.
 //! After each cleanup the task rests, so that cleanups take at most a tenth of the time.
 
+use super::cursor::{GapBudget, Gaps, Watches};
 use super::{
     engine::Engine, head::head_of, memtable::Sample, resident::storage_range, retention::Retention,
     sample::bytes_of_key,
@@ -80,11 +81,10 @@ impl DeadRanges {
 }
 
 /// What readers and writers tell the cleanup task of one tree.
-#[derive(Default)]
 pub struct Cleanup {
     /// Where scans need not look until the dead entries are removed.
-    pub gaps: super::cursor::Gaps,
-    pub watches: super::cursor::Watches,
+    pub gaps: Gaps,
+    pub watches: Watches,
     /// Since the last cleanup.
     ranges: RefCell<DeadRanges>,
     skipped: Cell<u64>,
@@ -106,8 +106,21 @@ pub struct Cleanup {
 
 impl Cleanup {
     /// The tree has versions up to `newest`.
-    pub fn new(retention: Rc<Retention>, newest: Timestamp) -> Cleanup {
-        Cleanup { gaps: super::cursor::Gaps::new(retention, newest), ..Cleanup::default() }
+    pub fn new(retention: Rc<Retention>, newest: Timestamp, budget: Rc<GapBudget>) -> Cleanup {
+        Cleanup {
+            gaps: Gaps::new(retention, newest, budget),
+            watches: Watches::default(),
+            ranges: RefCell::default(),
+            skipped: Cell::new(0),
+            skipped_max: Cell::new(0),
+            skipped_total: Cell::new(0),
+            lookahead_total: Cell::new(0),
+            resident_written: Cell::new(0),
+            is_resident_due: Cell::new(false),
+            has_new_deletes: Cell::new(false),
+            is_parked: Cell::new(false),
+            wanted: Signal::default(),
+        }
     }
 
     /// Provisional versions were decided. Lookaheads find the dead entries again that polls have skipped until now.

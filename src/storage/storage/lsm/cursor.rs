@@ -11,6 +11,7 @@
 //! Invariant: every key is shown once at most; an error is final.
 
 mod backward;
+mod budget;
 mod descent;
 mod empty_ranges;
 mod eviction;
@@ -25,6 +26,8 @@ mod lookups;
 mod margin;
 mod piles;
 mod progress;
+mod region;
+mod regions;
 mod report;
 mod row_lists;
 mod scanner;
@@ -38,6 +41,7 @@ mod undecided;
 mod usage;
 mod watches;
 
+pub use budget::GapBudget;
 pub use empty_ranges::{EmptyRanges, Readers, Unseen};
 pub use gaps::Gaps;
 pub use lookahead::look_ahead_when_due;

@@ -112,7 +112,8 @@ impl Engine {
     /// Puts the parts together; the tables are open already.
     pub fn new(env: &Env, options: Options, store: Rc<Store>, found: Found, version: Version) -> Engine {
         let Found { state, extent, log } = found;
-        store.tables_changed(version.newest());
+        let newest = version.newest();
+        store.tables_changed(newest);
         let long = Rc::<LongColumns>::default();
         long.note_tables(&version);
         let active = store.memory.memtable(options.memtable_bytes.min(store.memory.even_memtable_bytes()));
@@ -120,7 +121,7 @@ impl Engine {
         Engine {
             env: env.clone(),
             account: Account::new(store.memory.clone()),
-            cleanup: Rc::new(Cleanup::new(options.retention.clone(), snapshot.version.newest())),
+            cleanup: Rc::new(Cleanup::new(options.retention.clone(), newest, store.memory.gaps.clone())),
             recent: RecentWrites::default(),
             warming: Warming::default(),
             newest_applied: Cell::default(),

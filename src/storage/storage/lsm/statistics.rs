@@ -25,7 +25,7 @@ pub struct Statistics {
     /// At which writers are slowed the most.
     pub memtable_bytes_max: u64,
     pub sealed_memtables: u64,
-    /// Blocks in the cache, and what is pinned on its account.
+    /// Blocks in the cache, and the pinned blocks and gaps on its account.
     pub cache_bytes: u64,
     pub cache_bytes_max: u64,
     pub cache_hits: u64,
@@ -113,7 +113,7 @@ impl Engine {
             memtable_bytes: debt.memtable_bytes as u64,
             memtable_bytes_max: memory.memtable_bytes_max() as u64,
             sealed_memtables: self.snapshot.borrow().sealed.len() as u64,
-            cache_bytes: (cache.bytes + cache.reserved_bytes) as u64,
+            cache_bytes: (cache.bytes + cache.reserved_bytes + memory.gaps.taken_from_cache()) as u64,
             cache_bytes_max: memory.cache_bytes_max() as u64,
             cache_hits: cache.hits,
             cache_misses: cache.misses,

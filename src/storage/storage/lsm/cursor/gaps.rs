@@ -4,12 +4,15 @@
 //!
 //! An index is named by the first eight bytes of its keys.
 
+use super::budget::{GapBudget, Holder};
+use super::eviction::RandomEviction;
 use super::index_gaps::{Chain, Gap, IndexGaps, Moment, Reader};
-use super::layers::{BYTES_MAX, Layer, Layers, SPARED_GAPS, key_cost};
+use super::layers::{Layer, Layers};
 use super::loaded_keys::visit_small_indexes;
 use super::undecided::{Own, Undecided, holds, outlasts};
 use super::{
-    piles::Piles, row_lists::RowLists, spilled_keys::SpilledKeys, trace::Trace, tracked_ranges::TrackedRanges,
+    piles::Piles, region::Region, regions::Regions, row_lists::RowLists, spilled_keys::SpilledKeys, trace::Trace,
+    tracked_ranges::TrackedRanges,
 };
 use crate::base::time::Timestamp;
 use crate::storage::lsm::head::head_of;
@@ -20,10 +23,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::{ops::RangeInclusive, rc::Rc};
 
-/// An index is crowded with so many gaps, or with so many bytes while half of the tree's memory is in use.
-const CROWDED_GAPS: usize = 768;
-const CROWDED_BYTES: usize = BYTES_MAX / 16;
-/// After so many writes without a scan that meets them, the gaps of an index are forgotten in the written partitions.
+/// From so many gaps on, an index takes only those that a scan clearly needs, because scans at random places would fill it.
+pub const MANY_GAPS: usize = 1600;
+/// After so many writes without a scan that meets them, the gaps of a region are forgotten in the written partitions.
 const WRITES_MAX: u64 = 1 << 16;
 /// So many are enough, if the next scan then repeats at most `FORGOTTEN_ENTRIES` steps.
 const WRITES_MIN: u64 = 1 << 12;
@@ -53,7 +55,6 @@ pub fn index_of(key: &[u8]) -> u64 {
 }
 
 /// The known dead key ranges of one tree, by index.
-#[derive(Default)]
 pub struct Gaps {
     layers: RefCell<Layers>,
     /// Has the bit of each index with gaps, so that most others need no lookup.
@@ -68,6 +69,8 @@ pub struct Gaps {
     pub empty_ranges: TrackedRanges,
     pub spilled_keys: RefCell<SpilledKeys>,
     retention: Rc<Retention>,
+    pub budget: Rc<GapBudget>,
+    eviction: RandomEviction,
     idle_scans: Cell<u32>,
     /// The writes that have passed the filter.
     writes: Cell<u64>,
@@ -80,9 +83,23 @@ pub fn bit_of(index: u64) -> u64 {
 
 impl Gaps {
     /// The tree has versions up to `newest`.
-    pub fn new(retention: Rc<Retention>, newest: Timestamp) -> Gaps {
-        let (piles, row_lists) = (Piles::new(retention.clone()), RowLists::new(retention.clone()));
-        Gaps { piles, row_lists, retention, spilled_keys: SpilledKeys::after(newest).into(), ..Gaps::default() }
+    pub fn new(retention: Rc<Retention>, newest: Timestamp, budget: Rc<GapBudget>) -> Gaps {
+        Gaps {
+            layers: RefCell::default(),
+            filter: Cell::new(0),
+            conditions: Cell::new(0),
+            split_keys: Cell::new(0),
+            trace: Trace::default(),
+            piles: Piles::new(retention.clone(), budget.clone()),
+            row_lists: RowLists::new(retention.clone()),
+            empty_ranges: TrackedRanges::default(),
+            spilled_keys: SpilledKeys::after(newest).into(),
+            retention,
+            budget,
+            eviction: RandomEviction::default(),
+            idle_scans: Cell::new(0),
+            writes: Cell::new(0),
+        }
     }
 
     /// A reader of the tree's current state.
@@ -97,23 +114,28 @@ impl Gaps {
         self.filter.get() == 0
     }
 
-    /// The gaps of one index.
+    /// The shared gaps of one index, up to [`MANY_GAPS`].
     pub fn count_in(&self, index: u64) -> usize {
-        self.layers.borrow().shared.indexes.get(&index).map_or(0, |index| index.gaps.len())
+        self.layers.borrow().shared.indexes.get(&index).map_or(0, |regions| regions.count_up_to(MANY_GAPS))
     }
 
-    /// Whether an index has its share of the memory, so that more gaps in it would soon evict others.
-    pub fn is_crowded(&self, index: u64) -> bool {
-        let shared = &self.layers.borrow().shared;
-        shared.indexes.get(&index).is_some_and(|own| {
-            own.gaps.len() >= CROWDED_GAPS
-                || shared.bytes > BYTES_MAX / 2 && own.bytes() >= CROWDED_BYTES && shared.count_bytes() > BYTES_MAX / 2
-        })
+    /// All that an eviction can shrink.
+    pub(super) fn holders(&self) -> Vec<Holder> {
+        let mut holders = self.piles.holders();
+        holders.extend(self.layers.borrow_mut().all().flat_map(|layer| layer.indexes.values().map(Regions::holder)));
+        holders
     }
 
-    /// See [`Layer::has_room_in`].
-    pub fn has_room_in(&self, index: u64) -> bool {
-        self.layers.borrow().shared.has_room_in(index)
+    /// Evicts from each of those what it has beyond its share at a level, as long as that `is_needed`.
+    pub(super) fn shrink_to(&self, level: usize, is_needed: impl Fn() -> bool) {
+        let share_of = |holder: Holder| if is_needed() { holder.share(level) } else { usize::MAX };
+        self.piles.shrink_to(share_of);
+        for layer in self.layers.borrow_mut().all() {
+            layer.indexes.retain(|_, regions| {
+                regions.shrink_to(share_of(regions.holder()), &self.eviction);
+                !regions.is_empty()
+            });
+        }
     }
 
     /// False if the key's index has no gaps.
@@ -124,9 +146,9 @@ impl Gaps {
 
     /// A flush or a compaction may have removed the entries up to the horizon, and those of dropped tables.
     pub fn note_new_sstables(&self, gone: &Gone, horizon_of: impl Fn(&[u8]) -> Timestamp) {
-        self.retain(|gap| {
-            gap.is_met = gap.is_met && gap.since.snapshot > horizon_of(&gap.start);
-            !gone.has(&gap.start)
+        self.change_all(|name, region| match name.to_be_bytes() {
+            prefix if gone.has(&prefix) => region.retain(|_| false),
+            prefix => region.note_new_sstables(horizon_of(&prefix)),
         });
         self.row_lists.forget_ended();
         self.spilled_keys.borrow_mut().forget_decided(&self.retention.provisional.borrow());
@@ -137,7 +159,7 @@ impl Gaps {
     fn note_load(&self, version: Option<Timestamp>, touches: impl Fn(&[u8], &[u8]) -> bool) {
         let undecided = version.and_then(|version| self.undecided(version));
         self.layers.borrow_mut().all().for_each(|layer| layer.note_load(undecided, &touches));
-        self.retain(|_| true);
+        self.change_all(|_, _| ());
         self.piles.note_load(undecided, &touches);
         self.empty_ranges.visit_all(|ranges| ranges.note_load(undecided, &touches));
         self.row_lists.note_load(version, touches);
@@ -163,12 +185,16 @@ impl Gaps {
             layer.note_rollback(&decisions, &provisional);
             layer.cut_committed(&decisions, &lost);
         }
-        self.retain(|gap| {
-            let holds = outlasts(&mut gap.condition, &decisions, index_of(&gap.start), &provisional);
-            if !holds {
-                lost(gap);
+        self.change_all(|name, region| {
+            if region.conditions() > 0 {
+                region.retain(|gap| {
+                    let holds = outlasts(&mut gap.condition, &decisions, without_partition(name), &provisional);
+                    if !holds {
+                        lost(gap);
+                    }
+                    holds
+                });
             }
-            holds
         });
     }
 
@@ -212,9 +238,11 @@ impl Gaps {
     pub fn extend_range(&self, first: &mut Vec<u8>, last: &mut Vec<u8>) {
         let indexes = &self.layers.borrow().shared.indexes;
         for (bound, forward) in [(first, false), (last, true)] {
-            if let Some(index) = indexes.get(&head_of(bound, 0))
-                && let Some(at) = index.find(bound).or_else(|| index.find_from(bound, false))
-            {
+            let find = |forward| {
+                let index = &indexes.get(&head_of(bound, 0))?.at(bound, forward)?.known;
+                Some((index, index.find_from(bound, forward)?))
+            };
+            if let Some((index, at)) = find(true).or_else(|| find(false)) {
                 let chain = index.chain(at);
                 bound.clone_from(if forward { &index.gaps[chain.end - 1].end } else { &index.gaps[chain.start].start });
             }
@@ -224,12 +252,19 @@ impl Gaps {
     /// A cleanup has removed the dead entries of some ranges up to the horizon, which turns their gaps into margins. A scan that opens
     /// behind a gap cannot notice that, and would ask for the cleanup again and again.
     pub fn note_cleanup(&self, ranges: &[(Vec<u8>, Vec<u8>)], horizon_of: impl Fn(&[u8]) -> Timestamp) {
-        self.retain(|gap| {
-            let is_covered = ranges.iter().any(|(first, last)| *first <= gap.start && gap.end <= *last);
-            if is_covered && gap.condition.is_none() && gap.since.snapshot <= horizon_of(&gap.start) {
-                (gap.entries, gap.is_met) = (0, false);
+        self.change_all(|name, region| {
+            let Some((start, end)) = region.span() else { return };
+            let ranges = Vec::from_iter(ranges.iter().filter(|(first, last)| &first[..] < end && start < &last[..]));
+            if ranges.is_empty() {
+                return;
             }
-            true
+            let horizon = horizon_of(&name.to_be_bytes());
+            for gap in &mut region.known.gaps {
+                let is_covered = ranges.iter().any(|(first, last)| *first <= gap.start && gap.end <= *last);
+                if is_covered && gap.condition.is_none() && gap.since.snapshot <= horizon {
+                    (gap.entries, gap.is_met) = (0, false);
+                }
+            }
         });
     }
 
@@ -264,56 +299,50 @@ impl Gaps {
     fn cut(&self, key: &[u8], undecided: &Option<Undecided>) {
         self.writes.update(|writes| writes + 1);
         if self.writes.get().is_multiple_of(WRITES_MIN / 2) {
-            let mut has_forgotten = false;
-            self.layers.borrow_mut().all().for_each(|layer| has_forgotten |= forget_unscanned(layer));
-            if has_forgotten {
-                self.retain(|_| true);
-            }
+            self.layers.borrow_mut().all().for_each(forget_unscanned);
+            self.change_all(|_, _| ());
         }
         // The later writes of a large statement add their version to whole gaps, which costs less.
         let (may_split, mut has_condition) = (self.split_keys.get() < CONDITIONS_MAX, false);
-        for layer in self.layers.borrow_mut().all() {
-            let Some(index) = layer.indexes.get_mut(&head_of(key, 0)) else { continue };
+        for Layer { indexes, own } in self.layers.borrow_mut().all() {
+            let Some(regions) = indexes.get_mut(&head_of(key, 0)) else { continue };
             self.idle_scans.set(0);
-            // The queue is as short as before, and the next poll may come only when the transaction has written all.
-            index.writes += u64::from(undecided.is_none());
-            let Some(at) = index.find(key) else { continue };
-            let (part, mut has_split) = (index.gaps[at].bytes() + 2 * key_cost(key.len()), false);
-            match undecided {
-                None => {
+            regions.change_at(key, |region| {
+                // The queue is as short as before, and the next poll may come only when the transaction has written all.
+                region.known.writes += u64::from(undecided.is_none());
+                let Some(at) = region.known.find(key) else { return };
+                has_condition |= match undecided {
                     // Both parts have the condition, and no scan joins them again.
-                    has_condition |= index.gaps[at].condition.is_some();
-                    index.cut(at, key);
-                }
-                Some(version) => {
-                    has_split = index.note_undecided((at, key), *version, &layer.own, may_split);
-                    has_condition |= has_split;
-                }
-            }
-            layer.grow(if has_split { 3 * part } else { part });
+                    None => region.cut(at, key),
+                    Some(version) => region.note_undecided((at, key), *version, own, may_split),
+                };
+            });
         }
         if has_condition {
             self.split_keys.update(|keys| keys + 1);
             self.count_condition();
         }
+        self.budget.enforce();
     }
 
     fn count_condition(&self) {
         self.conditions.update(|conditions| conditions + 1);
         if self.conditions.get() >= CONDITIONS_MAX {
             self.conditions.set(0);
-            self.layers.borrow_mut().all().for_each(|layer| layer.join_undecided(SPARED_GAPS));
+            let mut layers = self.layers.borrow_mut();
+            layers.all().for_each(|layer| layer.change_all(|_, region, own| region.join_undecided(own)));
         }
     }
 
     /// Adds a gap that this reader has found, or a margin.
     pub fn add(&self, gap: Gap, reader: Option<&Reader>) {
         let (index, has_condition) = (head_of(&gap.start, 0), gap.condition.is_some());
-        self.layers.borrow_mut().add(gap, reader, &self.retention.provisional.borrow());
+        self.layers.borrow_mut().add(gap, reader, &self.retention.provisional.borrow(), &self.budget);
         if has_condition {
             self.count_condition();
         }
         self.filter.update(|filter| filter | bit_of(index));
+        self.budget.enforce();
     }
 
     /// Adds the gaps that a scan has found, without the keys that were written while it was open. Some may no longer hold.
@@ -343,10 +372,12 @@ impl Gaps {
     /// A short scan has met entries in the gap that has this key. Tells whether the gap begins there and lacks a margin.
     pub fn note_met(&self, key: &[u8]) -> bool {
         let mut lacks_margin = false;
-        for index in self.layers.borrow_mut().all().filter_map(|layer| layer.indexes.get_mut(&head_of(key, 0))) {
-            if let Some(at) = index.find(key) {
-                index.gaps[at].is_met = true;
-                lacks_margin |= index.gaps[at].start == key && !index.is_adjacent(at);
+        for layer in self.layers.borrow_mut().all() {
+            if let Some(region) = layer.indexes.get_mut(&head_of(key, 0)).and_then(|regions| regions.at_mut(key, true))
+                && let Some(at) = region.known.find(key)
+            {
+                region.note_met(at);
+                lacks_margin |= region.known.gaps[at].start == key && !region.known.is_adjacent(at);
             }
         }
         lacks_margin
@@ -355,7 +386,8 @@ impl Gaps {
     /// If the key lies in a gap for this reader, calls `pass` with the chain from that gap on.
     pub fn follow(&self, key: &[u8], reader: &Reader, forward: bool, pass: impl FnOnce(Chain<'_>)) -> bool {
         let mut layers = self.layers.borrow_mut();
-        let Some(index) = layers.of_reader(head_of(key, 0), reader.owner()) else { return false };
+        let Some(region) = layers.of_reader(head_of(key, 0), (key, true), reader.owner()) else { return false };
+        let index = &mut region.known;
         let found = index
             .find(key)
             .and_then(|first| index.follow(first, reader, &self.retention.provisional.borrow(), forward));
@@ -369,8 +401,8 @@ impl Gaps {
     pub fn encloses(&self, key: &[u8], reader: &Reader) -> bool {
         self.layers
             .borrow_mut()
-            .of_reader(head_of(key, 0), reader.owner())
-            .is_some_and(|index| index.gap_behind_enclosed(key).is_some())
+            .of_reader(head_of(key, 0), (key, true), reader.owner())
+            .is_some_and(|region| region.known.gap_behind_enclosed(key).is_some())
     }
 
     /// See [`IndexGaps::follow_single_keys`].
@@ -381,8 +413,8 @@ impl Gaps {
         forward: bool,
         each: impl FnMut(&Chain<'_>),
     ) {
-        if let Some(index) = self.layers.borrow_mut().of_reader(head_of(keys.0, 0), reader.owner()) {
-            index.follow_single_keys(keys, reader, &self.retention.provisional.borrow(), forward, each);
+        if let Some(region) = self.layers.borrow_mut().of_reader(head_of(keys.0, 0), (keys.0, true), reader.owner()) {
+            region.known.follow_single_keys(keys, reader, &self.retention.provisional.borrow(), forward, each);
         }
     }
 
@@ -391,7 +423,8 @@ impl Gaps {
         let names = head_of(range.0, 0)..=head_of(range.1, 0);
         for layer in self.layers.borrow_mut().all() {
             let indexes = layer.indexes.iter_mut().filter(|(name, _)| names.contains(name));
-            indexes.for_each(|(_, index)| index.absorb_margins(range));
+            let regions = indexes.flat_map(|(_, regions)| regions.within(range.0, range.1));
+            regions.for_each(|region| region.known.absorb_margins(range));
         }
     }
 
@@ -403,9 +436,16 @@ impl Gaps {
         reader: &Reader,
         look: impl FnOnce(&[u8], Option<Chain<'_>>) -> T,
     ) -> Option<T> {
-        let mut layers = self.layers.borrow_mut();
-        let index = layers.of_reader(head_of(key, 0), reader.owner())?;
-        let at = index.gaps.partition_point(|gap| gap.start.as_slice() <= key);
+        let (mut layers, name) = (self.layers.borrow_mut(), head_of(key, 0));
+        let place_in = |region: &Region| region.known.gaps.partition_point(|gap| gap.start.as_slice() <= key);
+        let mut region = layers.of_reader(name, (key, true), reader.owner())?;
+        let mut at = place_in(region);
+        if at == region.len() {
+            let end = region.end.clone()?;
+            region = layers.of_reader(name, (&end, true), reader.owner())?;
+            at = place_in(region);
+        }
+        let index = &mut region.known;
         if index.gaps.get(at)?.start.split_last() == Some((&0, key))
             && let Some(chain) = index.follow(at, reader, &self.retention.provisional.borrow(), true)
         {
@@ -424,7 +464,7 @@ impl Gaps {
     ) -> Option<T> {
         let name = Some(index_at(bound, forward)).filter(|name| self.filter.get() & bit_of(*name) != 0)?;
         let mut layers = self.layers.borrow_mut();
-        let index = layers.of_reader(name, reader.owner())?;
+        let index = &mut layers.of_reader(name, (bound, forward), reader.owner())?.known;
         index.follow(index.find_from(bound, forward)?, reader, &self.retention.provisional.borrow(), forward).map(pass)
     }
 
@@ -434,111 +474,59 @@ impl Gaps {
         self.idle_scans.get() >= IDLE_SCANS
     }
 
-    fn retain(&self, mut stays: impl FnMut(&mut Gap) -> bool) {
+    /// Shows `change` each region of each layer with the name of its index; see [`Regions::change_all`].
+    fn change_all(&self, mut change: impl FnMut(u64, &mut Region)) {
         let (mut filter, mut conditions) = (0, 0);
         for layer in self.layers.borrow_mut().all() {
-            layer.retain(&mut stays);
-            // A load may have given gaps a condition.
-            layer.grow(0);
+            layer.change_all(|name, region, _| {
+                change(name, region);
+                conditions += region.conditions();
+            });
             filter = layer.indexes.keys().fold(filter, |filter, index| filter | bit_of(*index));
-            conditions += layer.gaps().filter(|gap| gap.condition.is_some()).count();
         }
         self.filter.set(filter);
         self.conditions.update(|most| most.min(conditions));
+        self.budget.enforce();
     }
 }
 
-/// Forgets the gaps that cost the writes more than they would save the next scan. Tells whether there were any.
-fn forget_unscanned(layer: &mut Layer) -> bool {
-    let mut sums = BTreeMap::<u64, (u64, u64)>::new();
-    for (name, index) in layer.indexes.iter().filter(|(_, index)| index.writes > 0) {
-        let (writes, entries) = sums.entry(without_partition(*name)).or_default();
-        *writes += index.writes;
-        *entries = index.gaps.iter().map(|gap| gap.entries).fold(*entries, u64::saturating_add);
+/// Forgets the gaps that cost the writes more than they would save the next scan.
+fn forget_unscanned(layer: &mut Layer) {
+    // The regions at the same place in the partitions of an index count together, because a hash table spreads its writes over them.
+    let mut groups = BTreeMap::<(u64, usize), Vec<&mut Region>>::new();
+    for (name, regions) in &mut layer.indexes {
+        for (place, region) in regions.iter_mut().enumerate().filter(|(_, region)| region.known.writes > 0) {
+            groups.entry((without_partition(*name), place)).or_default().push(region);
+        }
     }
-    sums.retain(|_, &mut (writes, entries)| {
-        writes >= WRITES_MAX || writes >= WRITES_MIN && entries <= FORGOTTEN_ENTRIES
-    });
-    layer.indexes.retain(|name, index| index.writes == 0 || !sums.contains_key(&without_partition(*name)));
-    !sums.is_empty()
+    for group in groups.into_values() {
+        let writes: u64 = group.iter().map(|region| region.known.writes).sum();
+        let saves_little = || {
+            let mut gaps = group.iter().flat_map(|region| &region.known.gaps);
+            gaps.try_fold(FORGOTTEN_ENTRIES, |left, gap| left.checked_sub(gap.entries)).is_some()
+        };
+        if writes >= WRITES_MAX || writes >= WRITES_MIN && saves_little() {
+            group.into_iter().for_each(|region| region.retain(|_| false));
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{base::ids::StorageId, storage::lsm::tests::row_key};
-
-    fn has(gaps: &Gaps, key: &[u8], moment: Moment) -> bool {
-        gaps.follow(key, &Reader { moment, own: Own::default() }, true, |_| ())
-    }
-
-    #[test]
-    fn memory_is_bounded_and_a_gap_in_use_stays() {
-        let (gaps, now) = (Gaps::default(), Moment { snapshot: Timestamp(1), state: 0 });
-        let key = |number: u64| [[1; 8], number.to_be_bytes()].concat();
-        gaps.add(Gap::new(&key(0), &key(5), now, 1000), None);
-        for number in 1..10_000 {
-            gaps.add(Gap::new(&key(10 * number), &key(10 * number + 5), now, 10), None);
-            gaps.note_write(&key(10 * number + 2), &None);
-            assert!(has(&gaps, &key(1), now));
-        }
-        gaps.retain(|_| true);
-        assert!((BYTES_MAX / 4..=BYTES_MAX).contains(&gaps.layers.borrow().shared.bytes));
-        (0..WRITES_MAX + WRITES_MIN).for_each(|_| gaps.note_write(&key(7), &None));
-        assert!(!gaps.may_have(&key(1)));
-    }
-
-    #[test]
-    fn each_index_keeps_the_gaps_of_a_short_queue_until_the_tree_is_full() {
-        let now = Moment { snapshot: Timestamp(1), state: 0 };
-        for (indexes, padding, all_stay) in [(200, 0, true), (400, 0, false), (10, 500, true), (60, 500, false)] {
-            let gaps = Gaps::default();
-            let key = |index: u64, at: u64| [&index.to_be_bytes()[..], &at.to_be_bytes(), &vec![0; padding]].concat();
-            let places = || (1..=indexes).flat_map(|index| (0..100).map(move |at| (index, 10 * at)));
-            places().for_each(|(index, at)| gaps.add(Gap::new(&key(index, at), &key(index, at + 5), now, 8), None));
-            // The gaps of a large index save more steps, and evict only each other.
-            (0..3000).for_each(|at| gaps.add(Gap::new(&row_key(9, 10 * at), &row_key(9, 10 * at + 5), now, 99), None));
-            assert_eq!(places().all(|(index, at)| has(&gaps, &key(index, at), now)), all_stay, "{indexes} indexes");
-            assert!(gaps.layers.borrow().shared.total_bytes() <= 4 << 20);
-        }
-    }
-
-    #[test]
-    fn the_indexes_that_fill_the_memory_are_crowded_whatever_their_keys() {
-        let now = Moment { snapshot: Timestamp(1), state: 0 };
-        for (indexes, padding, each, is_crowded) in
-            [(1, 0, 500, false), (1, 0, 800, true), (4, 0, 200, false), (4, 0, 700, true), (1, 500, 700, true)]
-        {
-            let gaps = Gaps::default();
-            let key = |index: u64, at: u64| [&index.to_be_bytes()[..], &at.to_be_bytes(), &vec![0; padding]].concat();
-            gaps.add(Gap::new(&key(9, 0), &key(9, 5), now, 1 << 60), None);
-            for (at, index) in (0..each).flat_map(|at| (0..indexes).map(move |index| (at, index))) {
-                gaps.add(Gap::new(&key(index, 10 * at), &key(index, 10 * at + 5), now, 1000 + at), None);
-            }
-            assert!((0..indexes).all(|index| gaps.is_crowded(index) == is_crowded), "{indexes} of {each} gaps");
-            assert!(gaps.count_in(9) == 1 && !gaps.is_crowded(9));
-        }
-    }
-
-    #[test]
-    fn the_gaps_of_a_dropped_table_go_with_the_next_flush() {
-        let (gaps, now) = (Gaps::default(), Moment { snapshot: Timestamp(1), state: 0 });
-        (1..3).for_each(|table| gaps.add(Gap::new(&row_key(table, 0), &row_key(table, 5), now, 10), None));
-        gaps.note_new_sstables(&Gone { storages: [StorageId(1)].into(), ..Gone::default() }, |_| Timestamp::MIN);
-        assert_eq!([1, 2].map(|table| gaps.count_in(head_of(&row_key(table, 0), 0))), [0, 1]);
-    }
 
     #[test]
     fn writes_over_many_partitions_drop_only_small_gaps_that_no_scan_meets() {
         let now = Moment { snapshot: Timestamp(1), state: 0 };
+        let reader = Reader { moment: now, own: Own::default() };
         let key = |partition: u64, number: u64| [(partition % 16).to_be_bytes(), number.to_be_bytes()].concat();
         for (entries, is_polled, stay) in [(2, false, false), (2, true, true), (10, false, true)] {
-            let gaps = Gaps::default();
+            let gaps = Gaps::new(Rc::default(), Timestamp::MIN, Rc::new(GapBudget::new(Default::default(), 0)));
             (0..16)
                 .for_each(|partition| gaps.add(Gap::new(&key(partition, 0), &key(partition, 5), now, entries), None));
             for write in 0..2 * WRITES_MIN {
                 gaps.note_write(&key(write, 7), &None);
-                assert!(!is_polled || has(&gaps, &key(write, 1), now));
+                assert!(!is_polled || gaps.follow(&key(write, 1), &reader, true, |_| ()));
             }
             assert_eq!(gaps.may_have(&key(0, 1)), stay, "{entries} entries");
         }

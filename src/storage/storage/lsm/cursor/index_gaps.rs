@@ -1,9 +1,8 @@
-//! A gap, and the gaps of one index, which are ordered and disjoint.
+//! A gap, and the gaps of one region of an index, which are ordered and disjoint.
 //!
 //! Invariant: in a gap, no key is live at `since` or has a later version, and its condition covers all undecided versions. So every write
 //! cuts its key out, or adds its version to the condition.
 
-use super::layers::key_cost;
 use super::undecided::{Condition, Own, Undecided, serves};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::{
@@ -83,17 +82,24 @@ impl Gap {
         Gap { condition: self.condition.clone(), ..Gap::new(start, end, self.since, entries) }
     }
 
+    /// Its part within these bounds, if it has one.
+    pub fn within(&self, start: &[u8], end: Option<&[u8]>) -> Option<Gap> {
+        let (start, end) = (start.max(&self.start), end.map_or(&self.end[..], |end| end.min(&self.end)));
+        (start < end).then(|| Gap { age: self.age, is_met: self.is_met, ..self.part(start, end, self.entries) })
+    }
+
     fn is_margin(&self) -> bool {
         self.entries == 0
     }
 
     pub fn bytes(&self) -> usize {
-        self.bytes_with(key_cost)
+        let condition = self.condition.as_deref().map_or(0, size_of_val);
+        size_of::<Gap>() + self.start.capacity() + self.end.capacity() + condition
     }
 
-    pub fn bytes_with(&self, key_cost: impl Fn(usize) -> usize) -> usize {
-        let condition = self.condition.as_deref().map_or(0, size_of_val);
-        size_of::<Gap>() + key_cost(self.start.capacity()) + key_cost(self.end.capacity()) + condition
+    /// The most that a cut at this key adds.
+    pub fn part_bytes(&self, key: &[u8]) -> usize {
+        self.bytes() + 2 * key.len()
     }
 
     #[inline]
@@ -124,10 +130,10 @@ impl Gap {
         (self.end, self.entries, self.age) = (next.end, self.entries.saturating_add(next.entries), 0);
     }
 
-    /// The order of eviction.
-    pub fn rank(&self) -> (u64, &[u8]) {
+    /// Those that are worth least are evicted first.
+    pub fn worth(&self) -> u64 {
         // A margin in use saves a step too, and the factor keeps its first ages apart.
-        (self.entries.max(1).saturating_mul(8).checked_shr(self.age).unwrap_or(0), &self.start)
+        self.entries.max(1).saturating_mul(8).checked_shr(self.age).unwrap_or(0)
     }
 
     /// Its bounds in the order in which a scan meets them.
@@ -158,8 +164,8 @@ pub fn key_at(bound: &[u8], forward: bool) -> &[u8] {
     &bound[..bound.len() - usize::from(!forward)]
 }
 
-/// The gaps of one index.
-#[derive(Clone, Default)]
+/// The gaps of one region.
+#[derive(Default)]
 pub struct IndexGaps {
     pub gaps: Vec<Gap>,
     /// Since the last scan that used a gap.
@@ -169,10 +175,6 @@ pub struct IndexGaps {
 }
 
 impl IndexGaps {
-    pub fn bytes(&self) -> usize {
-        self.gaps.iter().map(Gap::bytes).sum()
-    }
-
     pub fn find(&self, key: &[u8]) -> Option<usize> {
         // A queue is mostly written behind all its gaps.
         let (_, earlier) = self.gaps.split_last().filter(|(last, _)| key < last.end.as_slice())?;
@@ -195,7 +197,7 @@ impl IndexGaps {
     }
 
     /// Whether at most one key lies between a gap and the one before it.
-    fn is_close(&self, next: usize) -> bool {
+    pub fn is_close(&self, next: usize) -> bool {
         self.is_adjacent(next) || self.is_one_apart(next.wrapping_sub(1), next)
     }
 

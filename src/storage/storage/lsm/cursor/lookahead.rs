@@ -10,6 +10,8 @@ use std::time::Duration;
 /// A lookahead ends after so many steps or block reads.
 const STEPS_MAX: u64 = 1 << 18;
 const LOADS_MAX: u32 = 1024;
+/// In an index with so many gaps, only deletes start a lookahead.
+const CROWDED_GAPS: usize = 768;
 /// It offers the core to other tasks after so many steps.
 const SLICE_STEPS: u64 = 256;
 /// The task may owe so much rest. Otherwise the next poll would come while it rests between the short lookaheads of one commit.
@@ -36,7 +38,7 @@ async fn look_ahead(engine: &Engine, Lookahead { range, direction, rows, deleted
     let forward = direction == Direction::Forward;
     let origin = key_of(if forward { &range.0 } else { &range.1 }).unwrap_or_default();
     // Scans at random places fill an index with gaps, and gain nothing from a lookahead.
-    if deleted.is_none() && view.is_none() && engine.cleanup.gaps.is_crowded(index_at(origin, forward)) {
+    if deleted.is_none() && view.is_none() && engine.cleanup.gaps.count_in(index_at(origin, forward)) >= CROWDED_GAPS {
         return Ok(());
     }
     let is_past_deleted = |key: &[u8]| deleted.as_deref().is_none_or(|it| if forward { it < key } else { key < it });

@@ -4,20 +4,21 @@
 //! Invariant: each version of the key above the base is rolled back, or covered by the condition. So every write ends the pile, or adds its
 //! version to the condition.
 
-use super::eviction::RandomEviction;
+use super::budget::{Charge, GapBudget, Holder};
 use super::gaps::{bit_of, index_of};
 use super::index_gaps::Reader;
-use super::layers::{BYTES_MAX, KEPT_GAPS, key_cost};
 use super::progress::Dead;
 use super::spilled_keys::Decisions;
 use super::undecided::{Condition, Own, Undecided, holds, outlasts, serves};
-use crate::base::{key::successor, time::Timestamp};
+use crate::base::{hash::HashMap, key::successor, time::Timestamp};
 use crate::storage::lsm::retention::{Provisional, Resolution, Retention};
 use std::cell::{Cell, RefCell};
-use std::{ops::Range, rc::Rc};
+use std::{collections::BTreeMap, rc::Rc};
 
 /// Steps over so many versions cost less than a change from the merge to lookups and back.
 pub const LOW_PILE_VERSIONS: u64 = 2;
+/// With more bytes of piles, an index takes such low ones only for rows that are looked up. Each decision checks all piles.
+const LOW_PILE_BYTES_MAX: usize = 256 << 10;
 
 /// Successive versions of one key that a merge has passed, and that are undecided or rolled back.
 #[derive(Clone, Copy, Default)]
@@ -53,7 +54,6 @@ impl Base {
 }
 
 struct Pile {
-    key: Vec<u8>,
     base: Base,
     /// See `Moment::state`.
     state: u64,
@@ -65,10 +65,6 @@ struct Pile {
 }
 
 impl Pile {
-    fn bytes(&self) -> usize {
-        size_of::<Pile>() + size_of::<Condition>() + key_cost(self.key.len())
-    }
-
     fn owner(&self) -> Option<Timestamp> {
         self.own.as_ref()?.versions.first().copied()
     }
@@ -89,21 +85,70 @@ impl Pile {
     }
 }
 
+/// The memory of a key with so many piles. The nodes of a B-tree may be half empty.
+fn bytes_of(key: &[u8], piles: usize) -> usize {
+    let entry = if piles == 0 { 0 } else { 2 * size_of::<(Vec<u8>, Vec<Pile>)>() + key.len() };
+    entry + piles * (size_of::<Pile>() + size_of::<Condition>())
+}
+
+/// The piles of one index.
+struct IndexPiles {
+    /// A key has one for each transaction that has written it, and one for all other readers.
+    known: BTreeMap<Vec<u8>, Vec<Pile>>,
+    charge: Charge,
+    /// The key at which the next eviction begins.
+    hand: Vec<u8>,
+    /// See [`Holder::age`].
+    age: usize,
+}
+
+/// Changes the piles of one key. Tells whether any are left.
+fn change_key(key: &[u8], piles: &mut Vec<Pile>, charge: &mut Charge, change: impl FnOnce(&mut Vec<Pile>)) -> bool {
+    let others = charge.bytes() - bytes_of(key, piles.len());
+    change(piles);
+    charge.set(others + bytes_of(key, piles.len()));
+    !piles.is_empty()
+}
+
+impl IndexPiles {
+    fn holder(&self) -> Holder {
+        Holder { bytes: self.charge.bytes(), age: self.age }
+    }
+
+    fn retain(&mut self, mut stays: impl FnMut(&[u8], &mut Pile) -> bool) {
+        self.known.retain(|key, piles| {
+            change_key(key, piles, &mut self.charge, |piles| piles.retain_mut(|pile| stays(key, pile)))
+        });
+    }
+
+    /// Evicts piles in the order of their keys, until it has no more than so many bytes. One that was used is spared once.
+    fn shrink_to(&mut self, bytes_max: usize) {
+        let spare = |piles: &mut Vec<Pile>| piles.retain_mut(|pile| std::mem::take(&mut pile.is_used));
+        self.age += 1;
+        while self.charge.bytes() > bytes_max {
+            let fits = Cell::new(false);
+            let mut evicted = self.known.extract_if(std::mem::take(&mut self.hand).., |key, piles| {
+                let is_left = change_key(key, piles, &mut self.charge, spare);
+                fits.set(self.charge.bytes() <= bytes_max);
+                !is_left
+            });
+            self.hand = evicted.find(|_| fits.get()).map(|(last, _)| last).unwrap_or_default();
+        }
+    }
+}
+
 /// The known piles of one tree.
-#[derive(Default)]
 pub struct Piles {
-    /// In the order of their keys.
-    known: RefCell<Vec<Pile>>,
-    bytes: Cell<usize>,
-    /// Has the bit of each index with piles.
+    indexes: RefCell<HashMap<u64, IndexPiles>>,
+    /// Has the bit of each of those.
     filter: Cell<u64>,
-    eviction: RandomEviction,
     retention: Rc<Retention>,
+    budget: Rc<GapBudget>,
 }
 
 impl Piles {
-    pub fn new(retention: Rc<Retention>) -> Piles {
-        Piles { retention, ..Piles::default() }
+    pub fn new(retention: Rc<Retention>, budget: Rc<GapBudget>) -> Piles {
+        Piles { indexes: RefCell::default(), filter: Cell::new(0), retention, budget }
     }
 
     /// Whether the key has a pile, for any reader.
@@ -114,36 +159,52 @@ impl Piles {
 
     #[inline(never)]
     fn search(&self, key: &[u8]) -> bool {
-        self.filter.get() & bit_of(index_of(key)) != 0 && !places_of(&self.known.borrow(), key).is_empty()
+        self.filter.get() & bit_of(index_of(key)) != 0
+            && self.indexes.borrow().get(&index_of(key)).is_some_and(|index| index.known.contains_key(key))
     }
 
     /// The key gains a version, which is committed unless it is `undecided`. `current` is as in [`Pile::gains`].
     pub fn note_write(&self, key: &[u8], undecided: Option<Undecided>, current: impl Fn(Timestamp) -> Option<Own>) {
-        let mut piles = self.known.borrow_mut();
-        let places = places_of(&piles, key);
-        piles.extract_if(places, |pile| !pile.gains(undecided, &current)).for_each(|pile| self.free(&pile));
-        self.filter.update(|filter| if piles.is_empty() { 0 } else { filter });
+        let mut indexes = self.indexes.borrow_mut();
+        let Some(IndexPiles { known, charge, .. }) = indexes.get_mut(&index_of(key)) else { return };
+        let gain = |piles: &mut Vec<Pile>| piles.retain_mut(|pile| pile.gains(undecided, &current));
+        if known.get_mut(key).is_some_and(|piles| !change_key(key, piles, charge, gain)) {
+            known.remove(key);
+        }
+        if known.is_empty() {
+            indexes.remove(&index_of(key));
+            self.filter.update(|filter| if indexes.is_empty() { 0 } else { filter });
+        }
     }
 
     /// The same for versions in bulk, which may lie between any two keys that they `touch`.
     pub fn note_load(&self, undecided: Option<Undecided>, touches: impl Fn(&[u8], &[u8]) -> bool) {
-        self.retain(|pile| !touches(&pile.key, &successor(&pile.key)) || pile.gains(undecided, |_| None));
+        self.change_all(|index| {
+            let span = index.known.keys().next().zip(index.known.keys().next_back());
+            if span.is_some_and(|(first, last)| touches(first, &successor(last))) {
+                index.retain(|key, pile| !touches(key, &successor(key)) || pile.gains(undecided, |_| None));
+            }
+        });
     }
 
     /// Forgets the piles that a decision has ended.
     pub fn forget_decided(&self, decisions: &Decisions) {
         let provisional = self.retention.provisional.borrow();
-        self.retain(|Pile { key, condition, .. }| match decisions.has_committed(key) {
-            true => holds(condition, &provisional),
-            false => outlasts(condition, decisions, index_of(key), &provisional),
+        self.change_all(|index| {
+            index.retain(|key, Pile { condition, .. }| match decisions.has_committed(key) {
+                true => holds(condition, &provisional),
+                false => outlasts(condition, decisions, index_of(key), &provisional),
+            });
         });
     }
 
-    fn retain(&self, stays: impl FnMut(&mut Pile) -> bool) {
-        let mut piles = self.known.borrow_mut();
-        piles.retain_mut(stays);
-        self.bytes.set(piles.iter().map(Pile::bytes).sum());
-        self.filter.set(piles.iter().fold(0, |filter, pile| filter | bit_of(index_of(&pile.key))));
+    fn change_all(&self, mut change: impl FnMut(&mut IndexPiles)) {
+        let mut indexes = self.indexes.borrow_mut();
+        indexes.retain(|_, index| {
+            change(index);
+            !index.known.is_empty()
+        });
+        self.filter.set(indexes.keys().fold(0, |filter, index| filter | bit_of(*index)));
     }
 
     /// Records all versions of a key above the one stored at `base`, which the reader sees. Those that are not rolled back are `undecided`.
@@ -156,34 +217,37 @@ impl Piles {
         }
         let condition = undecided.map(|versions| Condition::new(versions, &reader.own));
         let own = condition.as_ref().is_some_and(|it| it.has_own()).then(|| reader.own.clone());
-        let new = Pile { key: key.to_vec(), base, state: reader.moment.state, condition, own, is_used: false };
-        let mut piles = self.known.borrow_mut();
-        let places = places_of(&piles, key);
-        piles.extract_if(places, |pile| pile.owner() == new.owner()).for_each(|pile| self.free(&pile));
-        self.make_room(&mut piles);
-        let place = places_of(&piles, key).start;
-        self.bytes.update(|bytes| bytes + new.bytes());
-        piles.insert(place, new);
+        let new = Pile { base, state: reader.moment.state, condition, own, is_used: false };
+        let mut indexes = self.indexes.borrow_mut();
+        let index = indexes.entry(index_of(key)).or_insert_with(|| {
+            let (known, hand) = Default::default();
+            IndexPiles { known, charge: Charge::new(&self.budget), hand, age: 0 }
+        });
+        index.age = 0;
+        change_key(key, index.known.entry(key.to_vec()).or_default(), &mut index.charge, |piles| {
+            piles.retain(|pile| pile.owner() != new.owner());
+            piles.reserve_exact(1);
+            piles.insert(0, new);
+        });
+        drop(indexes);
         self.filter.update(|filter| filter | bit_of(index_of(key)));
+        self.budget.enforce();
     }
 
-    fn free(&self, pile: &Pile) {
-        self.bytes.update(|bytes| bytes - pile.bytes());
+    /// Whether the index of this key takes low piles; see [`LOW_PILE_BYTES_MAX`].
+    pub fn takes_low_pile(&self, key: &[u8]) -> bool {
+        let bytes = self.indexes.borrow().get(&index_of(key)).map_or(0, |index| index.charge.bytes());
+        bytes <= LOW_PILE_BYTES_MAX && self.budget.has_room()
     }
 
-    /// Whether a new pile would evict none.
-    pub fn has_room(&self) -> bool {
-        self.bytes.get() <= BYTES_MAX
+    /// One for each index.
+    pub fn holders(&self) -> Vec<Holder> {
+        self.indexes.borrow().values().map(IndexPiles::holder).collect()
     }
 
-    /// Piles have the memory of a layer of gaps.
-    fn make_room(&self, piles: &mut Vec<Pile>) {
-        while !self.has_room() && piles.len() > KEPT_GAPS {
-            let place = self.eviction.next_of(piles.len());
-            if !std::mem::take(&mut piles[place].is_used) {
-                self.free(&piles.remove(place));
-            }
-        }
+    /// Evicts from each index what it has beyond its share.
+    pub fn shrink_to(&self, share_of: impl Fn(Holder) -> usize) {
+        self.change_all(|index| index.shrink_to(share_of(index.holder())));
     }
 
     /// The base of the key's pile that serves the reader, and the undecided versions that it depends on.
@@ -192,20 +256,16 @@ impl Piles {
         if self.filter.get() & bit_of(index_of(key)) == 0 {
             return None;
         }
-        let (mut piles, provisional) = (self.known.borrow_mut(), self.retention.provisional.borrow());
-        let places = places_of(&piles, key);
-        piles[places].iter_mut().find_map(|pile| {
+        let (mut indexes, provisional) = (self.indexes.borrow_mut(), self.retention.provisional.borrow());
+        let IndexPiles { known, age, .. } = indexes.get_mut(&index_of(key))?;
+        known.get_mut(key)?.iter_mut().find_map(|pile| {
             (pile.state <= reader.moment.state && serves(&mut pile.condition, &reader.own, &provisional)).then(|| {
                 // Tilings and lookaheads read at no snapshot, and do not show that a statement comes back.
-                pile.is_used |= reader.moment.snapshot < Timestamp::MAX;
+                if reader.moment.snapshot < Timestamp::MAX {
+                    (pile.is_used, *age) = (true, 0);
+                }
                 (pile.base, pile.condition.as_ref().map(|it| it.versions))
             })
         })
     }
-}
-
-/// Where the piles of a key are, or belong.
-fn places_of(piles: &[Pile], key: &[u8]) -> Range<usize> {
-    let first = piles.partition_point(|pile| pile.key.as_slice() < key);
-    first..first + piles[first..].iter().take_while(|pile| pile.key == key).count()
 }

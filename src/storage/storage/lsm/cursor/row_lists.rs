@@ -6,8 +6,8 @@
 //! The reader may spill more later, so the list also tracks the rows that provisional versions put into its range.
 
 use super::{
+    eviction::{BYTES_MAX, key_cost},
     gaps::{bit_of, index_of},
-    layers::{BYTES_MAX, key_cost},
     spilled_keys::{Decisions, kept_by_rollback},
 };
 use crate::base::{ids::StorageId, time::Timestamp};

@@ -1,7 +1,7 @@
 //! The state that a cursor has in either direction: its sources and its view, and what it learns of the tree on its way.
 
 use super::{
-    gaps::index_at,
+    gaps::{MANY_GAPS, index_at},
     index_gaps::key_at,
     listing::Listing,
     lookups::{Lookups, Stage},
@@ -10,7 +10,7 @@ use super::{
     progress::Progress,
     report::{EDGE_BYTES_MAX, Report},
     sources::{Direction, Range, key_of, merge_of},
-    survey::Survey,
+    survey::{FEW_GAPS, Survey},
     tiling::Tiling,
     usage::{Purpose, Usage},
     watches::{ROWS_MAX, Scan},
@@ -195,7 +195,7 @@ impl Scanner {
         let piles = &self.cleanup.gaps.piles;
         self.pile_steps.update(|steps| steps + above.versions);
         // Only lookups gain from a low pile. Tiling records those that other scans leave.
-        let is_wanted = above.versions > LOW_PILE_VERSIONS || self.is_poll() && piles.has_room();
+        let is_wanted = above.versions > LOW_PILE_VERSIONS || self.is_poll() && piles.takes_low_pile(key);
         if is_wanted && self.progress.found < ROWS_MAX && !self.is_changing && !self.may_have_missed(key) {
             piles.add(key, base, above.dead.undecided, &self.survey.reader);
         }
@@ -270,7 +270,7 @@ impl Scanner {
         // Scans at random places would fill the tree with margins that no scan meets again.
         let is_queue =
             near.len() <= EDGE_BYTES_MAX || self.progress.saved.saturating_add(in_runs) >= self.progress.found;
-        if !is_queue && !gaps.has_room_in(index_at(&near, forward)) {
+        if !is_queue && !self.has_room_to_tile(index_at(&near, forward), steps) {
             return None;
         }
         let reached = self.reached().map(|key| Bound::Included(key.to_vec()));
@@ -283,6 +283,16 @@ impl Scanner {
             reader: gaps.reader(Timestamp::MAX, &self.view.own),
         };
         Some(tiling.cover(if forward { (&near, &far) } else { (&far, &near) }, steps))
+    }
+
+    /// Whether a scan that may have begun at a random place of this index still tiles its range after so many steps.
+    fn has_room_to_tile(&self, index: u64, steps: u64) -> bool {
+        let gaps = &self.cleanup.gaps;
+        match gaps.count_in(index) {
+            ..FEW_GAPS => true,
+            FEW_GAPS..MANY_GAPS => gaps.budget.has_room(),
+            _ => gaps.budget.has_room() && self.usage.is_costly(steps, self.progress.found),
+        }
     }
 
     /// Whether its reader wants only the first rows, or validates the scan now or later.

@@ -5,8 +5,8 @@
 //! has the version and the index.
 
 use super::{
+    eviction::{BYTES_MAX, key_cost},
     gaps::index_of,
-    layers::{BYTES_MAX, key_cost},
 };
 use crate::base::time::Timestamp;
 use crate::storage::lsm::retention::{Provisional, Resolution, WriterSet};

@@ -10,7 +10,6 @@ use super::progress::{Dead, Progress};
 use super::undecided::Condition;
 use super::{
     gaps::Gaps,
-    layers::KEPT_GAPS,
     sources::is_beyond,
     trace::{Trace, WriteMark},
     watches::ROWS_MAX,
@@ -35,7 +34,7 @@ const LOOKUP_ENTRIES: u64 = 8;
 /// Runs with fewer entries in all are left to a later scan, if their index has many gaps and this scan has used none.
 const NEW_ENTRIES_MIN: u64 = 4;
 /// An index with fewer gaps takes even those that save a single step.
-const FEW_GAPS: usize = 128;
+pub const FEW_GAPS: usize = 128;
 /// From so many bytes of bounds on, a run goes on through the gaps that it meets. A later scan notes the other runs.
 const BOUND_BYTES_MAX: usize = 32 << 10;
 /// Among its first rows a scan has more room, so that one poll records all runs of a short queue with long keys.
@@ -176,7 +175,7 @@ impl Runs {
     }
 
     fn takes_run(&self, progress: Progress) -> bool {
-        let fits_poll = || self.bounds.len() < POLL_BOUND_BYTES_MAX || self.finished.len() < KEPT_GAPS;
+        let fits_poll = || self.bounds.len() < POLL_BOUND_BYTES_MAX || self.finished.len() < ROWS_MAX as usize;
         self.has_room() || progress.found <= ROWS_MAX && fits_poll()
     }
 

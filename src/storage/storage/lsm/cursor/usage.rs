@@ -56,10 +56,21 @@ impl Usage {
     #[inline]
     pub(super) fn needs_tiling(self, steps: u64, rows: u64) -> bool {
         let allowed = match self.purpose {
-            Purpose::Scan | Purpose::Page => (rows / ROWS_PER_STEP).max(self.free_steps.into()),
+            Purpose::Scan | Purpose::Page => self.allowed_steps(rows),
             // The steps of all the transaction's polls would add up in each later one.
             Purpose::Validation => 0,
         };
         (1..=ROWS_MAX).contains(&rows) && steps > allowed
+    }
+
+    /// Whether a poll of a short queue would take nearly a step for each job, if all its cursors took so many.
+    pub(super) fn is_costly(self, steps: u64, rows: u64) -> bool {
+        // A poll that validates its scan reads the range three times.
+        steps > self.allowed_steps(rows) * if self.purpose == Purpose::Validation { 1 } else { 3 }
+    }
+
+    #[inline]
+    fn allowed_steps(self, rows: u64) -> u64 {
+        (rows / ROWS_PER_STEP).max(self.free_steps.into())
     }
 }

@@ -291,6 +291,12 @@ impl Model {
 
 async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
     let lsm = open(env, &Options { memtable_bytes: 256 << 10, ..tiny(Path::new("/lsm"), Rc::default(), seed) }).await;
+    // Some trees have small regions, and some of those must evict all the time.
+    match seed % 3 {
+        0 => {}
+        1 => lsm.engine().cleanup.gaps.budget.set_limits(1 << 20, 2 + seed as usize % 7),
+        _ => lsm.engine().cleanup.gaps.budget.set_limits((2 + seed as usize % 16) << 10, 2 + seed as usize % 7),
+    }
     // With many keys, scans become long ones.
     let (keys, states) = (if seed.is_multiple_of(8) { 600 } else { 100 }, VecDeque::from([(1, Rows::new())]));
     let (padding, is_long) = (if seed > 100 { 4000 } else { 0 }, !(9..=100).contains(&seed));

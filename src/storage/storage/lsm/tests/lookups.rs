@@ -241,29 +241,36 @@ fn lookups_read_their_blocks_through_a_cache_that_keeps_nothing() {
     }
 }
 
+/// Only a scan with a step for nearly every row goes on tiling then, and only while the budget has room.
 #[test]
 fn pages_at_random_places_stop_tiling_when_their_index_is_crowded() {
-    simulated(|env| async move {
-        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
-        let queue = Queue { lsm, spacing: 1, padding: 0, purpose: Purpose::Page };
-        (2..4).for_each(|at| queue.write(0..5000, true, at));
-        for first in (0..5000).step_by(25) {
-            let range = (Bound::Included(queue.key(first)), Bound::Excluded(queue.key(first + 20)));
-            let mut cursor = queue.lsm.cursor(View::at(Timestamp(3)), range, Direction::Forward);
-            cursor.set_usage(Usage::new(Purpose::Page, 16));
-            while cursor.next().await.unwrap() {}
-        }
-        let index = u64::from_be_bytes(row_key(1, 0)[..8].try_into().unwrap());
-        let margins = queue.lsm.engine().cleanup.gaps.count_in(index);
-        assert!((1500..1700).contains(&margins), "{margins}");
-    });
+    for (spacing, limit, tiled) in [(2, 4 << 20, 60..85), (1, 4 << 20, 200..201), (1, 512 << 10, 140..160)] {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            lsm.engine().cleanup.gaps.budget.set_limits(limit, 1024);
+            let queue = Queue { lsm, spacing: 1, padding: 0, purpose: Purpose::Page };
+            queue.write(0..5000, true, 2);
+            queue.write((0..5000).step_by(spacing), true, 3);
+            let mut without_steps = 0;
+            for first in (0..5000).step_by(25).flat_map(|first| [first; 2]) {
+                let range = (Bound::Included(queue.key(first)), Bound::Excluded(queue.key(first + 20)));
+                let mut cursor = queue.lsm.cursor(View::at(Timestamp(3)), range, Direction::Forward);
+                let before = queue.lsm.statistics().skipped_entries;
+                cursor.set_usage(Usage::new(Purpose::Page, 16));
+                while cursor.next().await.unwrap() {}
+                drop(cursor);
+                without_steps += usize::from(queue.lsm.statistics().skipped_entries < before + 5);
+            }
+            assert!(tiled.contains(&without_steps), "{spacing}, {limit}: {without_steps} pages");
+        });
+    }
 }
 
 /// They are more than a tree has bits for. Each has deleted its own inserts, which lie between those of the others.
 #[test]
 fn any_number_of_transactions_poll_in_turns() {
     simulated(|env| async move {
-        let queue = Queue::new(&env, &Options::new("/lsm", 64 << 20), 200, 0).await;
+        let queue = Queue::new(&env, &Options::new("/lsm", 256 << 20), 200, 0).await;
         let transactions = Vec::from_iter((1..=80).map(|number| (number, [100 + number, 300 + number])));
         for (count, is_live) in [(1, true), (2, false)] {
             for (number, own) in &transactions {

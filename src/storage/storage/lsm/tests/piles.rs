@@ -65,18 +65,22 @@ fn a_flush_that_gives_a_row_its_commit_time_does_not_move_it_into_a_pile() {
 fn the_piles_of_a_polled_queue_outlast_those_that_no_scan_uses() {
     simulated(|env| async move {
         let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        lsm.engine().cleanup.gaps.budget.set_limits(512 << 10, 1024);
         (1..50).for_each(|table| write_rows(&lsm, table, 0..100, Some(b"job"), 2));
         for version in 10..20 {
             register(&lsm, &[version], Resolution::Open);
             (1..50).for_each(|table| write_rows(&lsm, table, 0..100, Some(b"open"), version));
         }
         assert_eq!(cost(&lsm, 4, Direction::Forward).await, (100, 1000));
+        let mut costly = 0;
         for table in 2..50 {
-            // An eviction spares a used pile once, and may come to it again before the next poll.
             let (rows, steps) = cost(&lsm, 4, Direction::Forward).await;
-            assert!(rows == 100 && steps <= 30, "before table {table}: {steps} steps");
+            assert_eq!(rows, 100);
+            costly += u32::from(steps > 0);
             scan(&lsm, table, 4, Direction::Forward).await;
         }
+        // At the first eviction, every table has been used since the start.
+        assert!(costly <= 1, "{costly} polls took steps");
         let before = lsm.statistics().skipped_entries;
         scan(&lsm, 2, 4, Direction::Forward).await;
         assert!(lsm.statistics().skipped_entries > before + 500, "the control: most of its piles were evicted");

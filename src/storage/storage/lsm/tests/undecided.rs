@@ -262,7 +262,6 @@ fn transactions_that_poll_in_turns_keep_their_gaps() {
     }
 }
 
-/// Together their copies of the gaps would exceed the memory of one layer.
 #[test]
 fn transactions_with_gaps_of_their_own_evict_none_of_the_others() {
     simulated(|env| async move {

@@ -149,7 +149,6 @@ fn the_rows_of_a_transaction_with_few_stay_out_of_joined_gaps() {
     }
 }
 
-/// The keys are so long that the tree joins the gaps for lack of memory.
 #[test]
 fn a_few_rows_with_long_keys_stay_out_of_joined_gaps() {
     simulated(|env| async move {

@@ -1,0 +1,174 @@
+//! The memory that the trees of a core have for their gaps, piles and empty ranges. It is taken from the block cache as they grow, so the
+//! number of queues that keep theirs depends only on the node's memory.
+//!
+//! Invariant: `used` is the sum of all [`Charge`]s.
+
+use crate::storage::lsm::memory::SharedMemory;
+use std::cell::Cell;
+use std::rc::{Rc, Weak};
+
+/// The budget is so many times smaller than the block cache.
+const CACHE_SHARE: usize = 8;
+/// A core with a small cache, or with none, still has so much.
+const BYTES_MIN: usize = 4 << 20;
+/// The block cache is resized once the usage has changed by so much.
+const RESIZE_BYTES: usize = 64 << 10;
+/// An eviction frees up to so much more than it must. It runs within a statement, so this does not grow with the budget.
+const EVICTED_BYTES: usize = 256 << 10;
+/// A region with more gaps is split.
+const REGION_GAPS: usize = 1024;
+
+/// See the module.
+pub struct GapBudget {
+    memory: Weak<SharedMemory>,
+    /// The most that the block cache gives up.
+    share: usize,
+    limit: Cell<usize>,
+    region_gaps: Cell<usize>,
+    used: Cell<usize>,
+    /// What was in use when the block cache was last resized.
+    resized_at: Cell<usize>,
+}
+
+impl GapBudget {
+    pub fn new(memory: Weak<SharedMemory>, cache_bytes: usize) -> GapBudget {
+        let (share, (used, resized_at)) = (cache_bytes / CACHE_SHARE, Default::default());
+        GapBudget {
+            memory,
+            share,
+            limit: share.max(BYTES_MIN).into(),
+            region_gaps: REGION_GAPS.into(),
+            used,
+            resized_at,
+        }
+    }
+
+    /// Lets a few keys go through evictions and splits.
+    #[cfg(test)]
+    pub fn set_limits(&self, bytes: usize, region_gaps: usize) {
+        self.limit.set(bytes);
+        self.region_gaps.set(region_gaps);
+    }
+
+    /// See [`REGION_GAPS`].
+    #[inline]
+    pub fn region_gaps(&self) -> usize {
+        self.region_gaps.get()
+    }
+
+    pub fn used(&self) -> usize {
+        self.used.get()
+    }
+
+    pub fn limit(&self) -> usize {
+        self.limit.get()
+    }
+
+    /// What the block cache has given up.
+    pub fn taken_from_cache(&self) -> usize {
+        self.resized_at.get().min(self.share)
+    }
+
+    /// Whether there is memory for entries that may never be used. The rest is left to those of certain queues.
+    pub fn has_room(&self) -> bool {
+        self.used() < self.limit() / 4 * 3
+    }
+
+    /// Evicts what exceeds the limit, in any tree of the core. So no gaps or piles may be borrowed.
+    #[inline]
+    pub fn enforce(&self) {
+        if self.used() > self.limit() || self.used().abs_diff(self.resized_at.get()) > RESIZE_BYTES {
+            self.make_room();
+        }
+    }
+
+    #[inline(never)]
+    fn make_room(&self) {
+        let Some(memory) = self.memory.upgrade() else { return };
+        if self.used() > self.limit() {
+            let (trees, target) = (memory.trees(), self.limit() - EVICTED_BYTES.min(self.limit() / 16));
+            let holders = Vec::from_iter(trees.iter().flat_map(|tree| tree.cleanup.gaps.holders()));
+            let level = level_that_frees(&holders, self.used() - target);
+            trees.iter().for_each(|tree| tree.cleanup.gaps.shrink_to(level, || self.used() > target));
+        }
+        self.resized_at.set(self.used());
+        memory.resize_cache();
+    }
+}
+
+/// The gaps of one index in one layer, or its piles.
+#[derive(Clone, Copy)]
+pub struct Holder {
+    pub bytes: usize,
+    /// The evictions since a scan has used it.
+    pub age: usize,
+}
+
+impl Holder {
+    /// What it may keep at this level.
+    pub fn share(self, level: usize) -> usize {
+        level / (1 + self.age)
+    }
+}
+
+/// The highest level at which the holders have `excess` beyond their shares. Only the largest and the idle ones lose memory, so one table
+/// cannot evict the gaps of all others.
+fn level_that_frees(holders: &[Holder], excess: usize) -> usize {
+    let freed = |level| holders.iter().map(|it| it.bytes.saturating_sub(it.share(level))).sum::<usize>();
+    let (mut low, mut high) = (0, holders.iter().map(|it| it.bytes.saturating_mul(1 + it.age)).max().unwrap_or(0));
+    while low + 1 < high {
+        let middle = low.midpoint(high);
+        (low, high) = if freed(middle) >= excess { (middle, high) } else { (low, middle) };
+    }
+    low
+}
+
+/// Bytes that count towards a budget until this is dropped.
+pub struct Charge {
+    budget: Rc<GapBudget>,
+    bytes: usize,
+}
+
+impl Charge {
+    pub fn new(budget: &Rc<GapBudget>) -> Charge {
+        Charge { budget: budget.clone(), bytes: 0 }
+    }
+
+    pub fn budget(&self) -> &Rc<GapBudget> {
+        &self.budget
+    }
+
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        self.budget.used.update(|used| used + bytes - before);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+impl std::fmt::Debug for Charge {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Charge").field(&self.bytes).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_and_the_idle_holders_lose_memory_first() {
+        let holders = [(40, 0), (100, 0), (20, 2)].map(|(bytes, age)| Holder { bytes, age });
+        assert_eq!([10, 40, 60, 90, 500].map(|excess| level_that_frees(&holders, excess)), [90, 60, 45, 30, 0]);
+    }
+}

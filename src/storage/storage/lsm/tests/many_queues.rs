@@ -1,0 +1,149 @@
+//! The steps of a poll do not depend on how many queues share its table or its tree.
+
+use super::gaps::DIRECTIONS;
+use super::undecided::register;
+use super::{open, row_key, simulated, write_rows};
+use crate::base::time::Timestamp;
+use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View};
+use std::ops::Bound;
+
+const JOBS: u64 = 100;
+/// The row numbers from one job to the next.
+const SPACING: u64 = 5;
+
+/// Queues of a hundred jobs.
+struct Queues {
+    lsm: Lsm,
+    count: u64,
+    share_a_table: bool,
+}
+
+impl Queues {
+    /// The table and the first row of a queue.
+    fn place_of(&self, queue: u64) -> (u32, u64) {
+        if self.share_a_table { (1, queue * 1000) } else { (1 + queue as u32, 0) }
+    }
+
+    /// Writes the rows at these distances behind each job of a queue.
+    fn write(&self, queue: u64, offsets: std::ops::Range<u64>, value: Option<&[u8]>, at: u64) {
+        let (table, first) = self.place_of(queue);
+        for job in (0..JOBS).map(|job| first + job * SPACING) {
+            write_rows(&self.lsm, table, job + offsets.start..job + offsets.end, value, at);
+        }
+    }
+
+    fn write_all(&self, offsets: std::ops::Range<u64>, value: Option<&[u8]>, at: u64) {
+        (0..self.count).for_each(|queue| self.write(queue, offsets.clone(), value, at));
+    }
+
+    /// The rows of a queue for a reader with these versions, and its steps.
+    async fn poll(&self, queue: u64, own: &[u64], direction: Direction) -> (u64, u64) {
+        let ((table, first), before) = (self.place_of(queue), self.lsm.statistics().skipped_entries);
+        let view = View { snapshot: Timestamp(9), own: own.iter().copied().map(Timestamp).collect() };
+        let range = (Bound::Included(row_key(table, first)), Bound::Excluded(row_key(table, first + 1000)));
+        let (mut cursor, mut rows) = (self.lsm.cursor(view, range, direction), 0);
+        while cursor.next().await.unwrap() {
+            rows += 1;
+        }
+        drop(cursor);
+        (rows, self.lsm.statistics().skipped_entries - before)
+    }
+
+    /// Polls all in an order that fills an index from many places, and returns the most steps.
+    async fn poll_all(&self, direction: Direction) -> u64 {
+        let mut most = 0;
+        for queue in (0..self.count).map(|queue| queue * 37 % self.count) {
+            let (rows, steps) = self.poll(queue, &[], direction).await;
+            assert_eq!(rows, JOBS);
+            most = most.max(steps);
+        }
+        most
+    }
+}
+
+fn with_queues(count: u64, test: impl AsyncFn(&Queues, Direction) + Copy + 'static) {
+    for (share_a_table, direction) in [true, false].into_iter().flat_map(|it| DIRECTIONS.map(|way| (it, way))) {
+        simulated(|env| async move {
+            let queues = Queues { lsm: open(&env, &Options::new("/lsm", 512 << 20)).await, count, share_a_table };
+            test(&queues, direction).await;
+            queues.lsm.close().await.unwrap();
+        });
+    }
+}
+
+async fn expect_few_steps(queues: &Queues, direction: Direction, first_steps: u64) {
+    assert!(queues.poll_all(direction).await >= first_steps, "the control");
+    for round in 1..4 {
+        let steps = queues.poll_all(direction).await;
+        assert!(steps <= 100, "{}, {direction:?}, round {round}: {steps} steps", queues.share_a_table);
+    }
+}
+
+#[test]
+fn queues_with_deleted_rows_between_their_jobs() {
+    with_queues(500, async |queues, direction| {
+        queues.write_all(0..SPACING, Some(b"job"), 2);
+        queues.write_all(1..SPACING, None, 3);
+        expect_few_steps(queues, direction, 800).await;
+    });
+}
+
+#[test]
+fn queues_whose_jobs_have_old_versions() {
+    with_queues(200, async |queues, direction| {
+        (2..4).for_each(|at| queues.write_all(0..1, Some(b"job"), at));
+        queues.lsm.flush().await.unwrap();
+        (4..6).for_each(|at| queues.write_all(0..1, Some(b"job"), at));
+        expect_few_steps(queues, direction, 200).await;
+    });
+}
+
+#[test]
+fn queues_whose_jobs_an_idle_transaction_has_spilled() {
+    with_queues(200, async |queues, direction| {
+        queues.write_all(0..1, Some(b"job"), 2);
+        for version in 10..14 {
+            register(&queues.lsm, &[version], Resolution::Open);
+            queues.write_all(0..2, Some(b"taken"), version);
+        }
+        expect_few_steps(queues, direction, 800).await;
+    });
+}
+
+/// It has deleted the jobs of two queues that lie far apart.
+#[test]
+fn a_transaction_copies_only_the_gaps_around_its_own() {
+    with_queues(200, async |queues, direction| {
+        queues.write_all(0..SPACING, Some(b"job"), 2);
+        queues.write_all(1..SPACING, None, 3);
+        expect_few_steps(queues, direction, 800).await;
+        let used = || queues.lsm.engine().cleanup.gaps.budget.used();
+        let before = used();
+        register(&queues.lsm, &[10], Resolution::Open);
+        queues.lsm.note_own_versions(&[Timestamp(10)].into());
+        for queue in [50, 150] {
+            queues.write(queue, 0..1, None, 10);
+            assert_eq!(queues.poll(queue, &[10], direction).await.0, 0);
+        }
+        assert!((before + 1..before + before / 3).contains(&used()), "{before} bytes, then {}", used());
+        for queue in 0..queues.count {
+            let (rows, steps) = queues.poll(queue, &[10], direction).await;
+            assert!(rows == if queue % 100 == 50 { 0 } else { JOBS } && steps <= 100, "{queue}: {rows}, {steps} steps");
+        }
+    });
+}
+
+/// The new gap covers many regions.
+#[test]
+fn a_purge_of_all_queues_costs_one_poll() {
+    with_queues(200, async |queues, direction| {
+        queues.write_all(0..SPACING, Some(b"job"), 2);
+        queues.write_all(1..SPACING, None, 3);
+        queues.poll_all(direction).await;
+        queues.write_all(0..1, None, 4);
+        let steps = async || super::gaps::cost(&queues.lsm, 9, direction).await;
+        assert!(steps().await.1 >= 200, "the control");
+        let (rows, steps) = steps().await;
+        assert!(rows == 0 && steps <= 100, "{}, {direction:?}: {steps} steps", queues.share_a_table);
+    });
+}
