@@ -6,7 +6,7 @@
 use super::budget::{Charge, GapBudget};
 use super::index_gaps::{Gap, IndexGaps};
 use super::undecided::{Condition, Own, Undecided};
-use crate::base::time::Timestamp;
+use crate::{base::time::Timestamp, storage::lsm::cleanup::KEY_MAX};
 use std::rc::Rc;
 
 /// A region is counted again once its estimate has grown by a quarter and so many bytes.
@@ -191,9 +191,14 @@ impl Region {
         }
     }
 
-    /// Evicts its first gaps that are worth no more than this, until it has freed so many bytes or a quarter, whichever is more.
+    /// Frees so many bytes or a quarter, whichever is more, as far as it can without evicting a gap that is worth more than this.
     pub fn evict(&mut self, worth_max: u64, bytes: usize) {
-        let (mut owed, before) = (bytes.max(self.bytes() / 4), self.len());
+        let target = self.bytes().saturating_sub(bytes.max(self.bytes() / 4));
+        // That costs no scan a step, and frees up to half.
+        self.known.absorb_margins((&[], KEY_MAX));
+        self.known.gaps.shrink_to_fit();
+        self.count();
+        let (mut owed, before) = (self.bytes().saturating_sub(target), self.len());
         self.known.gaps.retain(|gap| {
             let goes = owed > 0 && gap.worth() <= worth_max;
             owed = owed.saturating_sub(if goes { gap.bytes() } else { 0 });

@@ -58,6 +58,22 @@ fn a_large_index_evicts_only_its_own_gaps_and_keeps_those_in_use() {
 }
 
 #[test]
+fn margins_are_joined_to_their_gaps_before_any_is_evicted() {
+    for limit in [4 * LIMIT, LIMIT] {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            lsm.engine().cleanup.gaps.budget.set_limits(limit, 1024);
+            scatter(&lsm, 1, 0..5000, 4);
+            poll(&lsm, 1, 0..5000).await;
+            assert_eq!(used(&lsm) > LIMIT, limit > LIMIT, "the control");
+            let steps = poll(&lsm, 1, 0..5000).await;
+            assert!(steps <= 10, "{limit}: {steps} steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
 fn an_idle_tree_gives_way_to_another_of_its_core() {
     simulated(|env| async move {
         let options = Options::new("/idle", 64 << 20).with_shared_memory();
