@@ -101,9 +101,10 @@ impl SharedMemory {
         Rc::new(if recycles { Memtable::recycling(bytes, &self.recycler) } else { Memtable::new(bytes) })
     }
 
-    /// To be called twice a second. Frees the memory of flushed memtables once writes have stopped for a minute.
+    /// To be called twice a second. Frees the memory of flushed memtables once writes have stopped for a minute, and of gaps.
     pub fn tick(&self) {
         self.recycler.tick();
+        self.gaps.tick();
     }
 
     /// What the cursors of all trees have done.

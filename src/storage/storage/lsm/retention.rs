@@ -100,12 +100,24 @@ impl Provisional {
 
     /// What may have happened to the versions of some writers in the range, after the decision of that number.
     pub(super) fn decided_after(&self, versions: RangeInclusive<Timestamp>, writers: WriterSet, after: u64) -> Decided {
+        self.decided_between(versions, writers, (after, self.decisions))
+    }
+
+    /// The same up to the decision `last`.
+    #[inline]
+    pub(super) fn decided_between(
+        &self,
+        versions: RangeInclusive<Timestamp>,
+        writers: WriterSet,
+        (after, last): (u64, u64),
+    ) -> Decided {
         let later = (self.decisions - after) as usize;
         if later > self.decided.len() {
             return Decided::Commit;
         }
+        let decided = self.decided.iter().take(later).skip((self.decisions - last) as usize);
         let overlaps = |it: &&Decision| it.versions.start() <= versions.end() && versions.start() <= it.versions.end();
-        let within = self.decided.iter().take(later).filter(overlaps).filter(|it| it.writer.may_overlap(writers));
+        let within = decided.filter(overlaps).filter(|it| it.writer.may_overlap(writers));
         within.map(|it| it.committed.map_or(Decided::Rollback, |_| Decided::Commit)).max().unwrap_or(Decided::Nothing)
     }
 

@@ -1,4 +1,4 @@
-//! The memory that the trees of a core have for their gaps, piles and empty ranges. It is taken from the block cache as they grow, so the
+//! The memory that the trees of a core have for their gaps and piles. It is taken from the block cache as they grow, so the
 //! number of queues that keep theirs depends only on the node's memory.
 //!
 //! Invariant: `used` is the sum of all [`Charge`]s.
@@ -15,6 +15,8 @@ const BYTES_MIN: usize = 4 << 20;
 const RESIZE_BYTES: usize = 64 << 10;
 /// An eviction frees up to so much more than it must. It runs within a statement, so this does not grow with the budget.
 const EVICTED_BYTES: usize = 256 << 10;
+/// After so many ticks, evictions no longer count against [`GapBudget::has_room`].
+const FORGETTING_TICKS: usize = 60;
 /// A region with more gaps is split.
 const REGION_GAPS: usize = 1024;
 
@@ -28,18 +30,21 @@ pub struct GapBudget {
     used: Cell<usize>,
     /// What was in use when the block cache was last resized.
     resized_at: Cell<usize>,
+    /// The bytes that were evicted lately.
+    evicted: Cell<usize>,
 }
 
 impl GapBudget {
     pub fn new(memory: Weak<SharedMemory>, cache_bytes: usize) -> GapBudget {
-        let (share, (used, resized_at)) = (cache_bytes / CACHE_SHARE, Default::default());
+        let share = cache_bytes / CACHE_SHARE;
         GapBudget {
             memory,
             share,
-            limit: share.max(BYTES_MIN).into(),
-            region_gaps: REGION_GAPS.into(),
-            used,
-            resized_at,
+            limit: Cell::new(share.max(BYTES_MIN)),
+            region_gaps: Cell::new(REGION_GAPS),
+            used: Cell::new(0),
+            resized_at: Cell::new(0),
+            evicted: Cell::new(0),
         }
     }
 
@@ -69,9 +74,20 @@ impl GapBudget {
         self.resized_at.get().min(self.share)
     }
 
-    /// Whether there is memory for entries that may never be used. The rest is left to those of certain queues.
+    /// Whether scans may add entries that may never be used. A full budget does not stop them, because it may be full of stale ones.
+    /// Constant evictions do: the new entries would go before their next scan.
     pub fn has_room(&self) -> bool {
-        self.used() < self.limit() / 4 * 3
+        self.evicted.get() < self.evicted_max()
+    }
+
+    fn evicted_max(&self) -> usize {
+        self.limit() / 4
+    }
+
+    /// To be called twice a second. It also returns to the block cache what has been freed.
+    pub fn tick(&self) {
+        self.evicted.update(|evicted| evicted.saturating_sub(self.evicted_max() / FORGETTING_TICKS));
+        self.enforce();
     }
 
     /// Evicts what exceeds the limit, in any tree of the core. So no gaps or piles may be borrowed.
@@ -88,8 +104,9 @@ impl GapBudget {
         if self.used() > self.limit() {
             let (trees, target) = (memory.trees(), self.limit() - EVICTED_BYTES.min(self.limit() / 16));
             let holders = Vec::from_iter(trees.iter().flat_map(|tree| tree.cleanup.gaps.holders()));
-            let level = level_that_frees(&holders, self.used() - target);
+            let (before, level) = (self.used(), level_that_frees(&holders, self.used() - target));
             trees.iter().for_each(|tree| tree.cleanup.gaps.shrink_to(level, || self.used() > target));
+            self.evicted.update(|evicted| self.evicted_max().min(evicted + before.saturating_sub(self.used())));
         }
         self.resized_at.set(self.used());
         memory.resize_cache();
@@ -153,12 +170,6 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.set(0);
-    }
-}
-
-impl std::fmt::Debug for Charge {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Charge").field(&self.bytes).finish()
     }
 }
 

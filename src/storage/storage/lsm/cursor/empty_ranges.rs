@@ -5,12 +5,11 @@
 //! Invariant: the tree cuts each key out that gains a version, or counts the version as unseen while it is open. The buffer cuts each key
 //! out that gets a value or is rolled back.
 
-use super::budget::{Charge, GapBudget};
 use super::gaps::index_of;
 use super::index_gaps::{Gap, Reader};
 use super::row_lists::RowList;
 use super::undecided::{Condition, Undecided};
-use super::{spilled_keys::Decisions, trace::WriteMark};
+use super::{eviction::key_cost, spilled_keys::Decisions, trace::WriteMark};
 use crate::base::{key::successor, time::Timestamp};
 use crate::storage::lsm::head::{head_of, long_head_of, storage_of};
 use crate::storage::lsm::{Lsm, Provisional, View};
@@ -24,8 +23,8 @@ use std::rc::Rc;
 const INDEXES_MAX: usize = 16;
 /// After so many searches by writes without a scan, ranges cost the writers more than they would save a poll.
 const IDLE_WRITES_MAX: u32 = 8192;
-/// The memory that the ranges of one index always have. They take more from the budget of the gaps, while that has room.
-const OWN_BYTES: usize = 64 << 10;
+/// The memory of one index, beyond which a cut ends its range. Any further range has buffered deletes, so the buffer bounds them.
+const BYTES_MAX: usize = 64 << 10;
 /// A scan's new range is discarded after so many writes to the tree for each of its deletes, and a few more.
 const REPLAYED_PER_DELETE: usize = 16;
 const REPLAYED_WRITES: usize = 64;
@@ -76,8 +75,6 @@ pub struct Ranges {
     /// Has the first 16 bytes of all their keys, which spares most writes the search.
     heads: RangeInclusive<u128>,
     bytes: usize,
-    /// Their bytes beyond `OWN_BYTES`.
-    charge: Charge,
     /// The writes that have searched them since a scan last looked them up.
     idle_writes: u32,
     /// Once the tree has dropped them, they stay empty.
@@ -85,36 +82,25 @@ pub struct Ranges {
 }
 
 fn range_bytes(start: &[u8], end: &[u8]) -> usize {
-    2 * size_of::<Vec<u8>>() + start.len() + end.len()
+    2 * size_of::<Vec<u8>>() + key_cost(start.len()) + key_cost(end.len())
 }
 
 impl Ranges {
-    fn new(readers: Readers, Range { start, end }: Range<Vec<u8>>, budget: &Rc<GapBudget>) -> Ranges {
-        let (index, heads) = (index_of(&start), long_head_of(&start, 0)..=long_head_of(&end, 0));
-        let (ends, charge) = (BTreeMap::new(), Charge::new(budget));
-        let mut ranges = Ranges { index, readers, ends, heads, bytes: 0, charge, idle_writes: 0, is_dropped: false };
-        ranges.insert(start, end);
-        ranges
-    }
-
-    fn set_bytes(&mut self, bytes: usize) {
-        self.bytes = bytes;
-        self.charge.set(bytes.saturating_sub(OWN_BYTES));
-    }
-
-    /// No eviction reaches them, so they must leave the rest of the budget to the gaps.
-    fn is_full(&self) -> bool {
-        self.bytes > OWN_BYTES && !self.charge.budget().has_room()
-    }
-
-    fn clear(&mut self) {
-        self.ends.clear();
-        self.set_bytes(0);
+    fn new(readers: Readers, Range { start, end }: Range<Vec<u8>>) -> Ranges {
+        let (heads, bytes) = (long_head_of(&start, 0)..=long_head_of(&end, 0), range_bytes(&start, &end));
+        Ranges {
+            index: index_of(&start),
+            readers,
+            ends: [(start, end)].into(),
+            heads,
+            bytes,
+            idle_writes: 0,
+            is_dropped: false,
+        }
     }
 
     fn drop_all(&mut self) {
-        self.clear();
-        self.is_dropped = true;
+        (self.ends, self.bytes, self.is_dropped) = (BTreeMap::new(), 0, true);
     }
 
     fn around(&self, key: &[u8]) -> Option<(&Vec<u8>, &Vec<u8>)> {
@@ -123,12 +109,12 @@ impl Ranges {
 
     fn take_around(&mut self, key: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         let start = self.around(key)?.0.clone();
-        self.ends.remove_entry(&start).inspect(|(start, end)| self.set_bytes(self.bytes - range_bytes(start, end)))
+        self.ends.remove_entry(&start).inspect(|(start, end)| self.bytes -= range_bytes(start, end))
     }
 
     fn insert(&mut self, start: Vec<u8>, end: Vec<u8>) {
         if start < end {
-            self.set_bytes(self.bytes + range_bytes(&start, &end));
+            self.bytes += range_bytes(&start, &end);
             self.ends.insert(start, end);
         }
     }
@@ -136,7 +122,7 @@ impl Ranges {
     fn cut(&mut self, key: &[u8]) {
         if self.heads.contains(&long_head_of(key, 0))
             && let Some((start, end)) = self.take_around(key)
-            && !self.is_full()
+            && self.bytes <= BYTES_MAX
         {
             self.insert(start, key.to_vec());
             self.insert(successor(key), end);
@@ -172,8 +158,7 @@ impl Ranges {
             Some(_) => {}
             None => {
                 let touched = self.ends.extract_if(.., |start, end| touches(start, end));
-                let freed: usize = touched.map(|(start, end)| range_bytes(&start, &end)).sum();
-                self.set_bytes(self.bytes - freed);
+                self.bytes -= touched.map(|(start, end)| range_bytes(&start, &end)).sum::<usize>();
             }
         }
     }
@@ -202,9 +187,6 @@ impl Ranges {
         found.readers.unseen.add(self.readers.unseen);
         self.readers = found.readers;
         self.heads = *self.heads.start().min(found.heads.start())..=*self.heads.end().max(found.heads.end());
-        if self.is_full() {
-            self.clear();
-        }
         for (mut start, mut end) in found.ends {
             if let Some((first, last)) = self.take_around(&start) {
                 (start, end) = (first, end.max(last));
@@ -278,7 +260,7 @@ impl EmptyRanges {
         if index_of(&range.end) != index {
             return;
         }
-        let mut found = Ranges::new(reader.clone(), range, &lsm.engine().cleanup.gaps.budget);
+        let mut found = Ranges::new(reader.clone(), range);
         if !opened.replay(lsm, storage, REPLAYED_WRITES + REPLAYED_PER_DELETE * deletes, |key| found.cut(key)) {
             return;
         }

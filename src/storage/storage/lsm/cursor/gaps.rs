@@ -150,6 +150,7 @@ impl Gaps {
             prefix if gone.has(&prefix) => region.retain(|_| false),
             prefix => region.note_new_sstables(horizon_of(&prefix)),
         });
+        self.piles.forget_gone(gone);
         self.row_lists.forget_ended();
         self.spilled_keys.borrow_mut().forget_decided(&self.retention.provisional.borrow());
     }
@@ -186,7 +187,7 @@ impl Gaps {
             layer.cut_committed(&decisions, &lost);
         }
         self.change_all(|name, region| {
-            if region.conditions() > 0 {
+            if region.conditions() > 0 && region.takes_notice(decisions.writers) {
                 region.retain(|gap| {
                     let holds = outlasts(&mut gap.condition, &decisions, without_partition(name), &provisional);
                     if !holds {

@@ -13,7 +13,7 @@ use super::undecided::{Own, Undecided};
 use super::{region::Region, regions::Regions};
 use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::head_of;
-use crate::storage::lsm::retention::{Provisional, Resolution};
+use crate::storage::lsm::retention::{Provisional, Resolution, WriterSet};
 use std::{collections::BTreeMap, rc::Rc};
 
 /// Gaps by the name of their index.
@@ -50,7 +50,7 @@ impl Layer {
             if !region.span().is_some_and(|(first, last)| touches(first, last)) {
                 return;
             }
-            region.note_conditions(region.len());
+            region.note_conditions(region.len(), WriterSet::default());
             region.retain(|gap| {
                 if !touches(&gap.start, &gap.end) {
                     return true;
@@ -73,6 +73,7 @@ impl Layer {
         decisions.undone().for_each(|key| self.cut_if(key, Gap::is_private, |_| ()));
         self.change_all(|name, region, own| {
             for condition in region.known.gaps.iter_mut().filter_map(|gap| gap.condition.as_mut()) {
+                condition.catch_up(decisions, provisional);
                 if decisions.lists_undone(first_undone, without_partition(name), condition.versions.checked) {
                     condition.roll_back(own, &kept);
                 }

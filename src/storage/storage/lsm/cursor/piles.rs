@@ -9,9 +9,9 @@ use super::gaps::{bit_of, index_of};
 use super::index_gaps::Reader;
 use super::progress::Dead;
 use super::spilled_keys::Decisions;
-use super::undecided::{Condition, Own, Undecided, holds, outlasts, serves};
+use super::undecided::{Condition, NOTICES_APART, Own, Undecided, holds, outlasts, serves};
 use crate::base::{hash::HashMap, key::successor, time::Timestamp};
-use crate::storage::lsm::retention::{Provisional, Resolution, Retention};
+use crate::storage::lsm::retention::{Gone, Provisional, Resolution, Retention, WriterSet};
 use std::cell::{Cell, RefCell};
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -65,6 +65,10 @@ struct Pile {
 }
 
 impl Pile {
+    fn writers(&self) -> WriterSet {
+        self.condition.as_ref().map(|condition| condition.versions.writers).unwrap_or_default()
+    }
+
     fn owner(&self) -> Option<Timestamp> {
         self.own.as_ref()?.versions.first().copied()
     }
@@ -98,6 +102,10 @@ struct IndexPiles {
     charge: Charge,
     /// The key at which the next eviction begins.
     hand: Vec<u8>,
+    /// The transactions on which their conditions may depend. It is empty if they have none.
+    writers: WriterSet,
+    /// The key at which the next notice that concerns none of them goes on checking.
+    unchecked: Vec<u8>,
     /// See [`Holder::age`].
     age: usize,
 }
@@ -116,9 +124,22 @@ impl IndexPiles {
     }
 
     fn retain(&mut self, mut stays: impl FnMut(&[u8], &mut Pile) -> bool) {
+        self.writers = WriterSet::default();
         self.known.retain(|key, piles| {
-            change_key(key, piles, &mut self.charge, |piles| piles.retain_mut(|pile| stays(key, pile)))
+            let is_left = change_key(key, piles, &mut self.charge, |piles| piles.retain_mut(|pile| stays(key, pile)));
+            self.writers = piles.iter().fold(self.writers, |all, pile| all | pile.writers());
+            is_left
         });
+    }
+
+    /// Checks the conditions of the next few keys; see [`NOTICES_APART`]. One that no longer holds serves no reader.
+    fn check_some(&mut self, provisional: &Provisional) {
+        let count = self.known.len().div_ceil(NOTICES_APART);
+        let mut keys = self.known.range_mut(std::mem::take(&mut self.unchecked)..);
+        for pile in keys.by_ref().take(count).flat_map(|(_, piles)| piles) {
+            holds(&mut pile.condition, provisional);
+        }
+        self.unchecked = keys.next().map(|(key, _)| key.clone()).unwrap_or_default();
     }
 
     /// Evicts piles in the order of their keys, until it has no more than so many bytes. One that was used is spared once.
@@ -166,7 +187,8 @@ impl Piles {
     /// The key gains a version, which is committed unless it is `undecided`. `current` is as in [`Pile::gains`].
     pub fn note_write(&self, key: &[u8], undecided: Option<Undecided>, current: impl Fn(Timestamp) -> Option<Own>) {
         let mut indexes = self.indexes.borrow_mut();
-        let Some(IndexPiles { known, charge, .. }) = indexes.get_mut(&index_of(key)) else { return };
+        let Some(IndexPiles { known, charge, writers, .. }) = indexes.get_mut(&index_of(key)) else { return };
+        *writers = undecided.map_or(*writers, |version| *writers | version.writers);
         let gain = |piles: &mut Vec<Pile>| piles.retain_mut(|pile| pile.gains(undecided, &current));
         if known.get_mut(key).is_some_and(|piles| !change_key(key, piles, charge, gain)) {
             known.remove(key);
@@ -190,11 +212,22 @@ impl Piles {
     /// Forgets the piles that a decision has ended.
     pub fn forget_decided(&self, decisions: &Decisions) {
         let provisional = self.retention.provisional.borrow();
-        self.change_all(|index| {
-            index.retain(|key, Pile { condition, .. }| match decisions.has_committed(key) {
+        self.change_all(|index| match index.writers {
+            writers if writers.is_empty() => {}
+            writers if !writers.may_overlap(decisions.writers) => index.check_some(&provisional),
+            _ => index.retain(|key, Pile { condition, .. }| match decisions.has_committed(key) {
                 true => holds(condition, &provisional),
                 false => outlasts(condition, decisions, index_of(key), &provisional),
-            });
+            }),
+        });
+    }
+
+    /// Forgets those of dropped tables and indexes.
+    pub fn forget_gone(&self, gone: &Gone) {
+        self.change_all(|index| {
+            if index.known.keys().next().is_some_and(|key| gone.has(key)) {
+                index.known.clear();
+            }
         });
     }
 
@@ -220,10 +253,10 @@ impl Piles {
         let new = Pile { base, state: reader.moment.state, condition, own, is_used: false };
         let mut indexes = self.indexes.borrow_mut();
         let index = indexes.entry(index_of(key)).or_insert_with(|| {
-            let (known, hand) = Default::default();
-            IndexPiles { known, charge: Charge::new(&self.budget), hand, age: 0 }
+            let (known, hand, writers, unchecked) = Default::default();
+            IndexPiles { known, charge: Charge::new(&self.budget), hand, writers, unchecked, age: 0 }
         });
-        index.age = 0;
+        (index.age, index.writers) = (0, index.writers | new.writers());
         change_key(key, index.known.entry(key.to_vec()).or_default(), &mut index.charge, |piles| {
             piles.retain(|pile| pile.owner() != new.owner());
             piles.reserve_exact(1);

@@ -5,8 +5,11 @@
 
 use super::budget::{Charge, GapBudget};
 use super::index_gaps::{Gap, IndexGaps};
-use super::undecided::{Condition, Own, Undecided};
-use crate::{base::time::Timestamp, storage::lsm::cleanup::KEY_MAX};
+use super::undecided::{Condition, NOTICES_APART, Own, Undecided};
+use crate::{
+    base::time::Timestamp,
+    storage::lsm::{cleanup::KEY_MAX, retention::WriterSet},
+};
 use std::rc::Rc;
 
 /// A region is counted again once its estimate has grown by a quarter and so many bytes.
@@ -27,6 +30,10 @@ pub struct Region {
     conditions: usize,
     /// Those of them that are new since the last join.
     new_conditions: usize,
+    /// The transactions on which they depend.
+    writers: WriterSet,
+    /// The notices of decisions that it has been left out of.
+    skipped_notices: usize,
     /// The oldest snapshot of a gap that a scan has met.
     oldest_met: Timestamp,
     /// What the last count found, and an estimate of the growth since.
@@ -42,8 +49,19 @@ impl Region {
 
     fn of(start: Vec<u8>, end: Option<Vec<u8>>, known: IndexGaps, budget: &Rc<GapBudget>) -> Region {
         let (charge, oldest_met) = (Charge::new(budget), Timestamp::MAX);
-        let mut region =
-            Region { start, end, known, conditions: 0, new_conditions: 0, oldest_met, charge, count_at: 0 };
+        let (conditions, new_conditions, writers, skipped_notices, count_at) = Default::default();
+        let mut region = Region {
+            start,
+            end,
+            known,
+            conditions,
+            new_conditions,
+            writers,
+            skipped_notices,
+            oldest_met,
+            charge,
+            count_at,
+        };
         region.count();
         region
     }
@@ -54,7 +72,7 @@ impl Region {
         let gaps = self.known.gaps.iter().filter_map(|gap| gap.within(start, end)).collect();
         let known = IndexGaps { gaps, ..self.known };
         let copy = Region::of(start.to_vec(), end.map(<[u8]>::to_vec), known, self.charge.budget());
-        Region { new_conditions: copy.conditions, ..copy }
+        Region { new_conditions: copy.conditions, skipped_notices: self.skipped_notices, ..copy }
     }
 
     pub fn bytes(&self) -> usize {
@@ -99,9 +117,9 @@ impl Region {
             self.end = Some(gap.end.clone());
         }
         // It may also divide another in two.
-        let (most, has_condition) = (2 * gap.bytes(), gap.condition.is_some());
+        let most = 2 * gap.bytes();
+        gap.condition.iter().for_each(|condition| self.note_conditions(1, condition.versions.writers));
         self.known.add(gap);
-        self.note_conditions(usize::from(has_condition));
         self.grow(most);
     }
 
@@ -110,7 +128,7 @@ impl Region {
         let gap = &self.known.gaps[at];
         let (part, has_condition) = (gap.part_bytes(key), gap.condition.is_some());
         self.known.cut(at, key);
-        self.note_conditions(usize::from(has_condition));
+        self.note_conditions(usize::from(has_condition), WriterSet::default());
         self.grow(part);
         has_condition
     }
@@ -125,15 +143,24 @@ impl Region {
     ) -> bool {
         let part = self.known.gaps[at].part_bytes(key) + size_of::<Condition>();
         let has_split = self.known.note_undecided((at, key), version, own, may_split);
-        self.note_conditions(1);
+        self.note_conditions(1, version.writers);
         self.grow(if has_split { 2 * part } else { part });
         has_split
     }
 
     /// So many gaps have gained a condition.
-    pub fn note_conditions(&mut self, gaps: usize) {
+    pub fn note_conditions(&mut self, gaps: usize, writers: WriterSet) {
         self.conditions += gaps;
         self.new_conditions += gaps;
+        self.writers = self.writers | writers;
+    }
+
+    /// Whether its conditions must be checked now that these transactions are decided. The regions take turns by their lengths.
+    pub fn takes_notice(&mut self, decided: WriterSet) -> bool {
+        let is_due = self.skipped_notices >= NOTICES_APART / 2 + self.len() % NOTICES_APART;
+        let takes = is_due || self.writers.may_overlap(decided);
+        self.skipped_notices = if takes { 0 } else { self.skipped_notices + 1 };
+        takes
     }
 
     /// A scan has met entries in the gap at this place.
@@ -171,10 +198,12 @@ impl Region {
         gaps.shrink_to(2 * gaps.len() + 4);
         let bounds = self.start.capacity() + self.end.as_ref().map_or(0, Vec::capacity);
         let mut bytes = size_of::<Region>() + bounds + (gaps.capacity() - gaps.len()) * size_of::<Gap>();
-        (self.conditions, self.oldest_met) = (0, Timestamp::MAX);
+        (self.conditions, self.writers, self.oldest_met) = (0, WriterSet::default(), Timestamp::MAX);
         for gap in gaps {
             bytes += gap.bytes();
-            self.conditions += usize::from(gap.condition.is_some());
+            if let Some(condition) = &gap.condition {
+                (self.conditions, self.writers) = (self.conditions + 1, self.writers | condition.versions.writers);
+            }
             self.oldest_met = if gap.is_met { self.oldest_met.min(gap.since.snapshot) } else { self.oldest_met };
         }
         self.new_conditions = self.new_conditions.min(self.conditions);
@@ -229,7 +258,7 @@ impl Region {
         self.known.gaps.shrink_to_fit();
         let new_conditions = self.new_conditions.min(later.conditions);
         self.count();
-        Region { new_conditions, ..later }
+        Region { new_conditions, skipped_notices: self.skipped_notices, ..later }
     }
 
     /// Whether the next region begins where it ends, and the two are better off as one.
@@ -244,6 +273,8 @@ impl Region {
         self.known.gaps.append(&mut later.known.gaps);
         self.known.writes = self.known.writes.min(later.known.writes);
         self.conditions += later.conditions;
+        self.writers = self.writers | later.writers;
+        self.skipped_notices = self.skipped_notices.max(later.skipped_notices);
         self.new_conditions += later.new_conditions;
         self.oldest_met = self.oldest_met.min(later.oldest_met);
         self.grow(later.bytes());

@@ -206,7 +206,7 @@ impl SpilledKeys {
             evicted.extend(writer.may_overlap(writers).then(|| versions.clone()));
             !provisional.writers().still_open(*writer).is_empty()
         });
-        Decisions { committed: committed.sorted(), undone: undone.sorted(), evicted, floor: self.floor, after }
+        Decisions { committed: committed.sorted(), undone: undone.sorted(), evicted, floor: self.floor, writers, after }
     }
 
     #[cfg(test)]
@@ -222,7 +222,9 @@ pub struct Decisions {
     /// Those of the decided transactions.
     evicted: Vec<Evicted>,
     floor: Timestamp,
-    after: u64,
+    pub writers: WriterSet,
+    /// The number of the last decision of the notice before.
+    pub after: u64,
 }
 
 impl Decisions {

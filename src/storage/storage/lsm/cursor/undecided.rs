@@ -10,6 +10,9 @@ use std::rc::Rc;
 
 /// After a decision, a shared gap whose time begins with so many decided versions is rather found again.
 const VERSIONS_LOOKED_AT: usize = 1024;
+/// A tree may have very many conditions, so it checks those that a decision cannot change only at one of about so many notices. It must
+/// do so while it still knows the decisions since their last check.
+pub const NOTICES_APART: usize = 16;
 
 /// The provisional versions that a reader sees because its transaction has written them.
 #[derive(Clone, Default)]
@@ -154,6 +157,16 @@ impl Condition {
         self.versions.own(own).map_or(self.is_shared(), |own| Some(own) == self.own)
     }
 
+    /// Passes the notices before this one, if it was left out of them and they do not concern it; see [`NOTICES_APART`].
+    pub fn catch_up(&mut self, decisions: &Decisions, provisional: &Provisional) {
+        let Undecided { oldest, newest, writers, checked, .. } = self.versions;
+        if checked < decisions.after
+            && provisional.decided_between(oldest..=newest, writers, (checked, decisions.after)) == Decided::Nothing
+        {
+            self.versions.checked = decisions.after;
+        }
+    }
+
     /// Looks at the decisions since the last call. The keys of the commits of versions later than `cut_after` are cut out already.
     fn check(&mut self, provisional: &Provisional, cut_after: Timestamp) -> Verdict {
         let Undecided { oldest, newest, writers, checked, .. } = self.versions;
@@ -191,6 +204,7 @@ pub fn outlasts(
     index: u64,
     provisional: &Provisional,
 ) -> bool {
+    condition.iter_mut().for_each(|condition| condition.catch_up(decisions, provisional));
     holds_if_cut(condition, provisional, |checked| decisions.listed_after(index, checked))
 }
 

@@ -63,10 +63,10 @@ impl Usage {
         (1..=ROWS_MAX).contains(&rows) && steps > allowed
     }
 
-    /// Whether a poll of a short queue would take nearly a step for each job, if all its cursors took so many.
+    /// Whether a poll of a short queue could take a step for each job, if all its cursors took so many.
     pub(super) fn is_costly(self, steps: u64, rows: u64) -> bool {
-        // A poll that validates its scan reads the range three times.
-        steps > self.allowed_steps(rows) * if self.purpose == Purpose::Validation { 1 } else { 3 }
+        // A poll may read its range twice, and three times if it validates its scan.
+        steps > self.allowed_steps(rows) * if self.purpose == Purpose::Validation { 1 } else { 2 }
     }
 
     #[inline]

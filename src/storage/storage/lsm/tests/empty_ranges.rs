@@ -91,15 +91,20 @@ fn every_buffer_keeps_the_ranges_that_it_uses_within_its_own_bounds() {
         let stay = Vec::from_iter(all.iter().map(|ranges| has(ranges, 30_010, &lsm)));
         assert_eq!(stay, [true, false, true], "in use; idle; idle beside the writes");
 
-        let budget = &lsm.engine().cleanup.gaps.budget;
-        for (limit, expected) in [(4 << 20, 4995..4996), (64 << 10, 1000..1500)] {
-            budget.set_limits(limit, 1024);
-            let ranges = ranges_of(&lsm, &[0..5, 10..10_000]);
-            (10..10_000).step_by(2).for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 6));
-            let pieces = (11..10_000).step_by(2).filter(|row| has(&ranges, *row, &lsm)).count();
-            assert!(expected.contains(&pieces) && has(&ranges, 1, &lsm) && budget.used() < limit, "{pieces} pieces");
-        }
-        assert_eq!(budget.used(), 0);
+        let ranges = ranges_of(&lsm, &[0..5, 10..10_000]);
+        (10..10_000).step_by(2).for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 6));
+        let pieces = (11..10_000).step_by(2).filter(|row| has(&ranges, *row, &lsm)).count();
+        assert!((500..1000).contains(&pieces) && has(&ranges, 1, &lsm), "{pieces} pieces");
+        lsm.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_buffer_keeps_the_ranges_of_many_queues() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        let ranges = ranges_of(&lsm, &Vec::from_iter((0..2000).map(|job| 5 * job + 1..5 * job + 5)));
+        assert!((0..10_000).all(|row| has(&ranges, row, &lsm) == (row % 5 > 0)));
         lsm.close().await.unwrap();
     });
 }

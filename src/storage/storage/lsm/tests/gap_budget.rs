@@ -1,8 +1,8 @@
 //! The trees of a core keep their gaps within one budget, and forget those that are of no use.
 
-use super::{open, row_key, simulated, write_rows};
+use super::{open, row_key, simulated, undecided::register, write_rows};
 use crate::base::{ids::StorageId, time::Timestamp};
-use crate::storage::lsm::{Direction, Lsm, Options, View, head::head_of, retention::Gone};
+use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View, head::head_of, retention::Gone};
 use std::ops::{Bound, Range};
 
 const LIMIT: usize = 1 << 20;
@@ -92,6 +92,26 @@ fn an_idle_tree_gives_way_to_another_of_its_core() {
     });
 }
 
+/// The polls begin in the middle of their index, and meet only old versions.
+#[test]
+fn stale_gaps_make_room_for_tiling_unless_evictions_go_on() {
+    for (stale_runs, ticks, is_tiled) in [(4000, 0, true), (20_000, 0, false), (20_000, 60, true)] {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            lsm.engine().cleanup.gaps.budget.set_limits(LIMIT, 256);
+            scatter(&lsm, 1, 0..stale_runs, 4);
+            poll(&lsm, 1, 0..stale_runs).await;
+            assert!(used(&lsm) > LIMIT / 4 * 3, "the control");
+            (0..ticks).for_each(|_| lsm.engine().store.memory.tick());
+            (0..600)
+                .for_each(|job| (2..4).for_each(|at| write_rows(&lsm, 2, 10 * job..10 * job + 1, Some(b"job"), at)));
+            assert!(poll(&lsm, 2, 0..600).await >= 99, "the control");
+            assert_eq!(poll(&lsm, 2, 0..600).await <= 25, is_tiled, "{stale_runs}, {ticks}");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
 #[test]
 fn the_block_cache_gives_up_what_the_gaps_take() {
     simulated(|env| async move {
@@ -114,11 +134,15 @@ fn the_block_cache_gives_up_what_the_gaps_take() {
 }
 
 #[test]
-fn the_gaps_of_a_dropped_table_go_with_the_next_flush() {
+fn the_gaps_and_piles_of_a_dropped_table_go_with_the_next_flush() {
     simulated(|env| async move {
         let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
         for table in 1..3 {
             scatter(&lsm, table, 0..1000, 4);
+            for version in 10..14 {
+                register(&lsm, &[version], Resolution::Open);
+                (0..1000).for_each(|run| write_rows(&lsm, table, 10 * run..10 * run + 1, Some(b"taken"), version));
+            }
             poll(&lsm, table, 0..1000).await;
         }
         let before = used(&lsm);

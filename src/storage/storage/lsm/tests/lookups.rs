@@ -241,10 +241,10 @@ fn lookups_read_their_blocks_through_a_cache_that_keeps_nothing() {
     }
 }
 
-/// Only a scan with a step for nearly every row goes on tiling then, and only while the budget has room.
+/// Only a scan with a step for most rows goes on tiling then, and only until it has caused many evictions.
 #[test]
 fn pages_at_random_places_stop_tiling_when_their_index_is_crowded() {
-    for (spacing, limit, tiled) in [(2, 4 << 20, 60..85), (1, 4 << 20, 200..201), (1, 512 << 10, 140..160)] {
+    for (spacing, limit, tiled) in [(2, 4 << 20, 60..85), (1, 4 << 20, 200..201), (1, 384 << 10, 130..180)] {
         simulated(|env| async move {
             let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
             lsm.engine().cleanup.gaps.budget.set_limits(limit, 1024);

@@ -3,7 +3,7 @@
 use super::gaps::DIRECTIONS;
 use super::undecided::register;
 use super::{open, row_key, simulated, write_rows};
-use crate::base::time::Timestamp;
+use crate::base::{ids::TransactionId, time::Timestamp};
 use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View};
 use std::ops::Bound;
 
@@ -108,6 +108,39 @@ fn queues_whose_jobs_an_idle_transaction_has_spilled() {
         }
         expect_few_steps(queues, direction, 800).await;
     });
+}
+
+/// They are more than a tree remembers. The last commit is that of a transaction with one row among those of the idle one.
+#[test]
+fn the_decisions_of_other_transactions_leave_the_gaps_and_piles_of_an_idle_one() {
+    for decisions in [3, 200] {
+        with_queues(30, async move |queues, direction| {
+            let (lsm, (table, _)) = (&queues.lsm, queues.place_of(0));
+            let open = |at, transaction| {
+                lsm.retention().provisional.borrow_mut().open(Timestamp(at), TransactionId(transaction))
+            };
+            let commit = |at| {
+                lsm.retention().provisional.borrow_mut().set(Timestamp(at), Resolution::Committed(Timestamp(5000)));
+                lsm.note_decisions();
+            };
+            queues.write_all(0..1, Some(b"job"), 2);
+            for version in [10, 12, 13, 14] {
+                open(version, 1);
+                queues.write_all(0..SPACING, Some(b"taken"), version);
+            }
+            open(11, 2);
+            write_rows(lsm, table, 999..1000, Some(b"new"), 11);
+            expect_few_steps(queues, direction, 800).await;
+            for version in 20..20 + decisions {
+                open(version, version);
+                write_rows(lsm, 1000, version..version + 1, Some(b"other"), version);
+                commit(version);
+            }
+            commit(11);
+            let steps = queues.poll_all(direction).await;
+            assert!(steps <= 15, "{}, {direction:?}, {decisions}: {steps} steps", queues.share_a_table);
+        });
+    }
 }
 
 /// It has deleted the jobs of two queues that lie far apart.
