@@ -40,7 +40,7 @@ const PARTITIONS_PER_NODE_DEFAULT: u16 = 64;
 const BOUNDS_BYTES_MAX: usize = 1 << 20;
 
 /// The name of a placement option, without its aliases; `None` for any other parameter.
-pub(super) fn option_name(name: &str) -> Option<&'static str> {
+fn option_name(name: &str) -> Option<&'static str> {
     let name = if name == "rf" { "replication_factor" } else { name };
     OPTIONS.iter().copied().chain(MODE_OPTIONS.iter().map(|(option, _)| *option)).find(|option| *option == name)
 }

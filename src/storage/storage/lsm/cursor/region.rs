@@ -194,6 +194,7 @@ impl Region {
     /// Makes the summary exact.
     #[inline(never)]
     fn count(&mut self) {
+        debug_assert!(self.span().is_none_or(|(start, end)| !self.follows(start, true) && !self.precedes(end, false)));
         let gaps = &mut self.known.gaps;
         gaps.shrink_to(2 * gaps.len() + 4);
         let bounds = self.start.capacity() + self.end.as_ref().map_or(0, Vec::capacity);

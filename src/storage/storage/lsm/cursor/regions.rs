@@ -184,3 +184,27 @@ impl Regions {
         if worths.is_empty() { u64::MAX } else { *worths.select_nth_unstable(quarter).1 }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::time::Timestamp;
+    use crate::storage::lsm::cursor::{GapBudget, index_gaps::Moment};
+    use std::rc::Rc;
+
+    /// A write is passed only to the region of its key, so a gap that reached beyond its own would miss it.
+    #[test]
+    fn a_copy_has_only_the_parts_of_gaps_that_lie_between_its_neighbours() {
+        let budget = Rc::new(GapBudget::new(Default::default(), 0));
+        let (mut shared, now) = (Region::new(&budget), Moment { snapshot: Timestamp(1), state: 0 });
+        [(10, 30), (40, 50), (60, 80)]
+            .into_iter()
+            .for_each(|(start, end)| shared.add(Gap::new(&[start], &[end], now, 9)));
+        let mut own = Regions::from(Region::new(&budget).copy_within(&[], Some(&[20])));
+        own.copy(&Region::new(&budget).copy_within(&[70], None), &[70], true);
+        assert!(own.at(&[20], true).is_none() && own.at(&[70], false).is_none());
+        own.copy(&shared, &[20], true);
+        let gaps = &own.at(&[70], false).unwrap().known.gaps;
+        assert_eq!(Vec::from_iter(gaps.iter().map(|gap| (gap.start[0], gap.end[0]))), [(20, 30), (40, 50), (60, 70)]);
+    }
+}

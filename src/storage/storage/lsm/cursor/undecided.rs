@@ -239,7 +239,7 @@ enum Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ids::TransactionId;
+    use crate::{base::ids::TransactionId, storage::lsm::cursor::spilled_keys::SpilledKeys};
 
     /// An earlier statement of the transaction does not see its deletes either.
     #[test]
@@ -253,6 +253,21 @@ mod tests {
         }
         let other = Undecided::of(Timestamp(30), false, &provisional);
         assert_eq!([2, 1].map(|seen| private.with_unseen(other, &own.first(seen)).is_some()), [true, false]);
+    }
+
+    /// The notice of that commit has listed its key, and a later one does not list it again.
+    #[test]
+    fn a_condition_that_has_missed_the_notice_of_its_commit_does_not_outlast_the_next() {
+        for (committed, stays) in [(10, false), (11, true)] {
+            let (mut provisional, mut spilled) = (Provisional::default(), SpilledKeys::default());
+            (10..13).for_each(|at| provisional.open(Timestamp(at), TransactionId(at)));
+            let mut condition = Some(Condition::shared(Undecided::of(Timestamp(10), false, &provisional)));
+            let [_, decisions] = [committed, 12].map(|at| {
+                provisional.set(Timestamp(at), Resolution::Committed(Timestamp(at + 10)));
+                spilled.take_decided(&provisional)
+            });
+            assert_eq!(outlasts(&mut condition, &decisions, 0, &provisional), stays);
+        }
     }
 
     #[test]
