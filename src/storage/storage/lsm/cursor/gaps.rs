@@ -9,7 +9,7 @@ use super::eviction::RandomEviction;
 use super::index_gaps::{Chain, Gap, IndexGaps, Moment, Reader};
 use super::layers::{Layer, Layers};
 use super::loaded_keys::visit_small_indexes;
-use super::undecided::{Own, Undecided, holds, outlasts};
+use super::undecided::{Own, Undecided, holds, outlasts, refresh};
 use super::{
     piles::Piles, region::Region, regions::Regions, row_lists::RowLists, spilled_keys::SpilledKeys, trace::Trace,
     tracked_ranges::TrackedRanges,
@@ -159,7 +159,8 @@ impl Gaps {
     /// `version` is their timestamp, if all have the same.
     fn note_load(&self, version: Option<Timestamp>, touches: impl Fn(&[u8], &[u8]) -> bool) {
         let undecided = version.and_then(|version| self.undecided(version));
-        self.layers.borrow_mut().all().for_each(|layer| layer.note_load(undecided, &touches));
+        let provisional = self.retention.provisional.borrow();
+        self.layers.borrow_mut().all().for_each(|layer| layer.note_load(undecided, &touches, &provisional));
         self.change_all(|_, _| ());
         self.piles.note_load(undecided, &touches);
         self.empty_ranges.visit_all(|ranges| ranges.note_load(undecided, &touches));
@@ -315,7 +316,10 @@ impl Gaps {
                 has_condition |= match undecided {
                     // Both parts have the condition, and no scan joins them again.
                     None => region.cut(at, key),
-                    Some(version) => region.note_undecided((at, key), *version, own, may_split),
+                    Some(version) => {
+                        refresh(&mut region.known.gaps[at].condition, &self.retention.provisional.borrow());
+                        region.note_undecided((at, key), *version, own, may_split)
+                    }
                 };
             });
         }
@@ -330,8 +334,8 @@ impl Gaps {
         self.conditions.update(|conditions| conditions + 1);
         if self.conditions.get() >= CONDITIONS_MAX {
             self.conditions.set(0);
-            let mut layers = self.layers.borrow_mut();
-            layers.all().for_each(|layer| layer.change_all(|_, region, own| region.join_undecided(own)));
+            let (mut layers, provisional) = (self.layers.borrow_mut(), self.retention.provisional.borrow());
+            layers.all().for_each(|layer| layer.change_all(|_, region, own| region.join_undecided(own, &provisional)));
         }
     }
 

@@ -9,7 +9,7 @@ use super::budget::GapBudget;
 use super::gaps::without_partition;
 use super::index_gaps::{Gap, Reader};
 use super::spilled_keys::{Decisions, kept_by_rollback};
-use super::undecided::{Own, Undecided};
+use super::undecided::{Own, Undecided, refresh};
 use super::{region::Region, regions::Regions};
 use crate::base::{hash::HashMap, time::Timestamp};
 use crate::storage::lsm::head::head_of;
@@ -45,7 +45,12 @@ impl Layer {
     }
 
     /// The tree gains versions in bulk, between any two keys that they `touch`. Such a gap ends unless it can take their open `version`.
-    pub fn note_load(&mut self, version: Option<Undecided>, touches: impl Fn(&[u8], &[u8]) -> bool) {
+    pub fn note_load(
+        &mut self,
+        version: Option<Undecided>,
+        touches: impl Fn(&[u8], &[u8]) -> bool,
+        provisional: &Provisional,
+    ) {
         self.change_all(|_, region, own| {
             if !region.span().is_some_and(|(first, last)| touches(first, last)) {
                 return;
@@ -55,6 +60,7 @@ impl Layer {
                 if !touches(&gap.start, &gap.end) {
                     return true;
                 }
+                refresh(&mut gap.condition, provisional);
                 gap.condition = version.and_then(|version| gap.condition_with(version, own));
                 gap.condition.is_some()
             });

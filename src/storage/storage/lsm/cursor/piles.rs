@@ -9,7 +9,7 @@ use super::gaps::{bit_of, index_of};
 use super::index_gaps::Reader;
 use super::progress::Dead;
 use super::spilled_keys::Decisions;
-use super::undecided::{Condition, NOTICES_APART, Own, Undecided, holds, outlasts, serves};
+use super::undecided::{Condition, NOTICES_APART, Own, Undecided, holds, outlasts, refresh, serves};
 use crate::base::{hash::HashMap, key::successor, time::Timestamp};
 use crate::storage::lsm::retention::{Gone, Provisional, Resolution, Retention, WriterSet};
 use std::cell::{Cell, RefCell};
@@ -74,8 +74,14 @@ impl Pile {
     }
 
     /// Its key gains a version. False if it then serves no reader. `current` gives the versions of a transaction by its first.
-    fn gains(&mut self, version: Option<Undecided>, current: impl Fn(Timestamp) -> Option<Own>) -> bool {
+    fn gains(
+        &mut self,
+        version: Option<Undecided>,
+        current: impl Fn(Timestamp) -> Option<Own>,
+        retention: &Retention,
+    ) -> bool {
         let Some(version) = version else { return false };
+        refresh(&mut self.condition, &retention.provisional.borrow());
         let (Some(own), Some(known)) = (&self.own, &self.condition) else {
             self.condition = Some(Condition::shared(version.with(self.condition.as_ref().map(|it| it.versions))));
             self.own = None;
@@ -137,7 +143,7 @@ impl IndexPiles {
         let count = self.known.len().div_ceil(NOTICES_APART);
         let mut keys = self.known.range_mut(std::mem::take(&mut self.unchecked)..);
         for pile in keys.by_ref().take(count).flat_map(|(_, piles)| piles) {
-            holds(&mut pile.condition, provisional);
+            refresh(&mut pile.condition, provisional);
         }
         self.unchecked = keys.next().map(|(key, _)| key.clone()).unwrap_or_default();
     }
@@ -189,7 +195,7 @@ impl Piles {
         let mut indexes = self.indexes.borrow_mut();
         let Some(IndexPiles { known, charge, writers, .. }) = indexes.get_mut(&index_of(key)) else { return };
         *writers = undecided.map_or(*writers, |version| *writers | version.writers);
-        let gain = |piles: &mut Vec<Pile>| piles.retain_mut(|pile| pile.gains(undecided, &current));
+        let gain = |piles: &mut Vec<Pile>| piles.retain_mut(|pile| pile.gains(undecided, &current, &self.retention));
         if known.get_mut(key).is_some_and(|piles| !change_key(key, piles, charge, gain)) {
             known.remove(key);
         }
@@ -204,7 +210,9 @@ impl Piles {
         self.change_all(|index| {
             let span = index.known.keys().next().zip(index.known.keys().next_back());
             if span.is_some_and(|(first, last)| touches(first, &successor(last))) {
-                index.retain(|key, pile| !touches(key, &successor(key)) || pile.gains(undecided, |_| None));
+                index.retain(|key, pile| {
+                    !touches(key, &successor(key)) || pile.gains(undecided, |_| None, &self.retention)
+                });
             }
         });
     }

@@ -5,10 +5,13 @@
 
 use super::budget::{Charge, GapBudget};
 use super::index_gaps::{Gap, IndexGaps};
-use super::undecided::{Condition, NOTICES_APART, Own, Undecided};
+use super::undecided::{Condition, NOTICES_APART, Own, Undecided, refresh};
 use crate::{
     base::time::Timestamp,
-    storage::lsm::{cleanup::KEY_MAX, retention::WriterSet},
+    storage::lsm::{
+        cleanup::KEY_MAX,
+        retention::{Provisional, WriterSet},
+    },
 };
 use std::rc::Rc;
 
@@ -213,8 +216,9 @@ impl Region {
     }
 
     /// See [`IndexGaps::join_undecided`].
-    pub fn join_undecided(&mut self, own: &Own) {
+    pub fn join_undecided(&mut self, own: &Own, provisional: &Provisional) {
         if self.new_conditions > 0 && self.new_conditions * GAPS_PER_JOINED_CONDITION >= self.len() {
+            self.known.gaps.iter_mut().for_each(|gap| refresh(&mut gap.condition, provisional));
             self.known.join_undecided(own, SPARED_GAPS);
             self.new_conditions = 0;
             self.count();

@@ -220,6 +220,12 @@ fn holds_if_cut(
     verdict != Verdict::Broken
 }
 
+/// Must precede a change that adds versions to a condition. If it was left out of notices, their commits could pass for those of the
+/// new versions, whose transaction may have got the same bit since. One that no longer holds stays that way.
+pub fn refresh(condition: &mut Option<Box<Condition>>, provisional: &Provisional) {
+    holds(condition, provisional);
+}
+
 /// Whether it holds, and admits a reader with these provisional versions.
 #[inline]
 pub fn serves(condition: &mut Option<Box<Condition>>, own: &Own, provisional: &Provisional) -> bool {

@@ -4,6 +4,7 @@ use super::gaps::DIRECTIONS;
 use super::undecided::register;
 use super::{open, row_key, simulated, write_rows};
 use crate::base::{ids::TransactionId, time::Timestamp};
+use crate::storage::log::LogPosition;
 use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View};
 use std::ops::Bound;
 
@@ -141,6 +142,34 @@ fn the_decisions_of_other_transactions_leave_the_gaps_and_piles_of_an_idle_one()
             assert!(steps <= 15, "{}, {direction:?}, {decisions}: {steps} steps", queues.share_a_table);
         });
     }
+}
+
+/// The third transaction gets the bit of the second, whose commit the gaps and piles of the first were not told of.
+#[test]
+fn a_commit_does_not_pass_for_that_of_a_later_writer() {
+    with_queues(30, async |queues, direction| {
+        let provisional = &queues.lsm.retention().provisional;
+        let open = |at, transaction| provisional.borrow_mut().open(Timestamp(at), TransactionId(transaction));
+        queues.write_all(0..1, Some(b"job"), 2);
+        for version in 10..14 {
+            open(version, 1);
+            queues.write_all(0..SPACING, Some(b"taken"), version);
+        }
+        expect_few_steps(queues, direction, 800).await;
+        open(20, 2);
+        write_rows(&queues.lsm, 1000, 0..1, Some(b"other"), 20);
+        provisional.borrow_mut().set(Timestamp(20), Resolution::Committed(Timestamp(21)));
+        queues.lsm.note_decisions();
+        open(30, 3);
+        (0..queues.count).for_each(|queue| {
+            let (table, first) = queues.place_of(queue);
+            let keys =
+                Vec::from_iter((0..JOBS).map(|job| [row_key(table, first + job * SPACING + 2), vec![1]].concat()));
+            queues.lsm.apply(keys.iter().map(|key| (&key[..], Some(&b"new"[..]))), Timestamp(30), LogPosition(30));
+        });
+        let steps = queues.poll_all(direction).await;
+        assert!(steps <= 100, "{}, {direction:?}: {steps} steps", queues.share_a_table);
+    });
 }
 
 /// It has deleted the jobs of two queues that lie far apart.
