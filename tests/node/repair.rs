@@ -121,7 +121,14 @@ fn damaged_replicas_are_rebuilt_while_clients_get_their_answers() {
 fn a_single_node_reports_what_its_scrub_finds() {
     let folder = Folder::new();
     let node = folder.start();
-    load(&mut node.connect());
+    let mut client = node.connect();
+    load(&mut client);
+    // The automatic ANALYZE could find the damage before the scrub. The restart then empties the block cache.
+    let analyzed = "SELECT FROM pg_stats WHERE tablename = 'big'";
+    await_that("the table is analyzed", || !client.query(analyzed, &[]).unwrap().is_empty());
+    drop(client);
+    assert_eq!(node.terminate().0, Some(0));
+    let node = folder.start();
     done(&["setting", "set", "scrub-interval", "1", "--http-port", &node.http_port.to_string()]);
     let damaged = damage_tables(&folder.path().join("data"));
     await_that("the scrub has found all", || metric(&node, "damaged_files") == damaged.len() as u64);
