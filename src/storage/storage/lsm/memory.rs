@@ -101,7 +101,8 @@ impl SharedMemory {
         Rc::new(if recycles { Memtable::recycling(bytes, &self.recycler) } else { Memtable::new(bytes) })
     }
 
-    /// To be called twice a second. Frees the memory of flushed memtables once writes have stopped for a minute, and of gaps.
+    /// To be called twice a second. Frees the memory of flushed memtables once writes have stopped for a minute.
+    /// It also returns the memory of ended gaps to the block cache.
     pub fn tick(&self) {
         self.recycler.tick();
         self.gaps.tick();

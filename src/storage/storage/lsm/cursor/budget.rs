@@ -20,7 +20,7 @@ const FORGETTING_TICKS: usize = 60;
 /// A region with more gaps is split.
 const REGION_GAPS: usize = 1024;
 
-/// See the module.
+/// The memory budget of one core's gaps and piles.
 pub struct GapBudget {
     memory: Weak<SharedMemory>,
     /// The most that the block cache gives up.

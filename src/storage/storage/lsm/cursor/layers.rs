@@ -153,7 +153,7 @@ impl Layers {
     /// Gives a transaction its copies of the regions in which a gap begins and ends, if it has none.
     fn copy(&mut self, gap: &Gap, owner: Timestamp, budget: &Rc<GapBudget>) {
         let place = self.own.iter().position(|(other, _)| *other == owner).unwrap_or_else(|| {
-            let own = self.transactions.get(&owner).cloned().unwrap_or_default();
+            let own = self.versions_of(owner).unwrap_or_default();
             self.own.push((owner, Layer { own, ..Layer::default() }));
             self.own.len() - 1
         });

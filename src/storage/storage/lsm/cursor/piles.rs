@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, rc::Rc};
 
 /// Steps over so many versions cost less than a change from the merge to lookups and back.
 pub const LOW_PILE_VERSIONS: u64 = 2;
-/// With more bytes of piles, an index takes such low ones only for rows that are looked up. Each decision checks all piles.
+/// With more bytes of piles, an index takes such low ones only for rows that are looked up. Every pile adds to the cost of decisions.
 const LOW_PILE_BYTES_MAX: usize = 256 << 10;
 
 /// Successive versions of one key that a merge has passed, and that are undecided or rolled back.

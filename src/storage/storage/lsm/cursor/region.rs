@@ -22,7 +22,7 @@ const GAPS_PER_JOINED_CONDITION: usize = 16;
 /// So many gaps of a region are not joined; see [`IndexGaps::join_undecided`].
 const SPARED_GAPS: usize = 96;
 
-/// See the module.
+/// The gaps in one key range of an index.
 pub struct Region {
     /// Its first key. It is empty at the start of the index.
     pub start: Vec<u8>,

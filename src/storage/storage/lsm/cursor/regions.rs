@@ -11,7 +11,7 @@ use super::region::Region;
 /// So many gaps tell which are worth least.
 const SAMPLED_GAPS: usize = 256;
 
-/// See the module.
+/// The regions of one index in one layer, in key order.
 #[derive(Default)]
 pub struct Regions {
     regions: Vec<Region>,
