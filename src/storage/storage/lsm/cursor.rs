@@ -24,6 +24,8 @@ mod loaded_keys;
 mod lookahead;
 mod lookups;
 mod margin;
+mod pack;
+mod packs;
 mod piles;
 mod progress;
 mod region;
@@ -122,6 +124,7 @@ impl Cursor {
     #[inline]
     pub fn set_usage(&mut self, usage: Usage) {
         self.scan.usage = usage;
+        self.scan.survey.unpacks_at = usage.steps_before_unpacking();
     }
 
     /// See [`Usage`].

@@ -3,8 +3,9 @@
 //!
 //! Invariant: `used` is the sum of all [`Charge`]s.
 
+use super::packs::Packs;
 use crate::storage::lsm::memory::SharedMemory;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
 /// The budget is so many times smaller than the block cache.
@@ -15,6 +16,8 @@ const BYTES_MIN: usize = 4 << 20;
 const RESIZE_BYTES: usize = 64 << 10;
 /// An eviction frees up to so much more than it must. It runs within a statement, so this does not grow with the budget.
 const EVICTED_BYTES: usize = 256 << 10;
+/// Packs may take one part in so many of the budget. The rest is for what is in use, and what cannot be packed.
+const PACKED_SHARE: usize = 2;
 /// After so many ticks, evictions no longer count against [`GapBudget::has_room`].
 const FORGETTING_TICKS: usize = 60;
 /// A region with more gaps is split.
@@ -106,14 +109,25 @@ impl GapBudget {
             let holders = Vec::from_iter(trees.iter().flat_map(|tree| tree.cleanup.gaps.holders()));
             let (before, level) = (self.used(), level_that_frees(&holders, self.used() - target));
             trees.iter().for_each(|tree| tree.cleanup.gaps.shrink_to(level, || self.used() > target));
+            self.shrink_packs(&Vec::from_iter(trees.iter().map(|tree| &tree.cleanup.gaps.packs)));
             self.evicted.update(|evicted| self.evicted_max().min(evicted + before.saturating_sub(self.used())));
         }
         self.resized_at.set(self.used());
         memory.resize_cache();
     }
+
+    /// Evicts what the packs of all trees have beyond their share.
+    fn shrink_packs(&self, trees: &[&RefCell<Packs>]) {
+        let holders = Vec::from_iter(trees.iter().map(|packs| packs.borrow().holder()));
+        let excess = holders.iter().map(|it| it.bytes).sum::<usize>().saturating_sub(self.limit() / PACKED_SHARE);
+        if excess > 0 {
+            let level = level_that_frees(&holders, excess);
+            trees.iter().zip(holders).for_each(|(packs, holder)| packs.borrow_mut().shrink_to(holder.share(level)));
+        }
+    }
 }
 
-/// The gaps of one index in one layer, or its piles.
+/// The gaps of one index in one layer, its piles, or the packs of one tree.
 #[derive(Clone, Copy)]
 pub struct Holder {
     pub bytes: usize,

@@ -9,6 +9,7 @@ use super::eviction::RandomEviction;
 use super::index_gaps::{Chain, Gap, IndexGaps, Moment, Reader};
 use super::layers::{Layer, Layers};
 use super::loaded_keys::visit_small_indexes;
+use super::packs::Packs;
 use super::undecided::{Own, Undecided, holds, outlasts, refresh};
 use super::{
     piles::Piles, region::Region, regions::Regions, row_lists::RowLists, spilled_keys::SpilledKeys, trace::Trace,
@@ -57,7 +58,9 @@ pub fn index_of(key: &[u8]) -> u64 {
 /// The known dead key ranges of one tree, by index.
 pub struct Gaps {
     layers: RefCell<Layers>,
-    /// Has the bit of each index with gaps, so that most others need no lookup.
+    /// What the shared layer has evicted.
+    pub(super) packs: RefCell<Packs>,
+    /// Has the bit of each index with gaps or packs, so that most others need no lookup.
     filter: Cell<u64>,
     /// The gaps that have gained a condition since those were last joined, and may still have it.
     conditions: Cell<usize>,
@@ -86,6 +89,7 @@ impl Gaps {
     pub fn new(retention: Rc<Retention>, newest: Timestamp, budget: Rc<GapBudget>) -> Gaps {
         Gaps {
             layers: RefCell::default(),
+            packs: Packs::new(&budget).into(),
             filter: Cell::new(0),
             conditions: Cell::new(0),
             split_keys: Cell::new(0),
@@ -119,7 +123,7 @@ impl Gaps {
         self.layers.borrow().shared.indexes.get(&index).map_or(0, |regions| regions.count_up_to(MANY_GAPS))
     }
 
-    /// All that an eviction can shrink.
+    /// All that an eviction can shrink, except the packs.
     pub(super) fn holders(&self) -> Vec<Holder> {
         let mut holders = self.piles.holders();
         holders.extend(self.layers.borrow_mut().all().flat_map(|layer| layer.indexes.values().map(Regions::holder)));
@@ -130,12 +134,32 @@ impl Gaps {
     pub(super) fn shrink_to(&self, level: usize, is_needed: impl Fn() -> bool) {
         let share_of = |holder: Holder| if is_needed() { holder.share(level) } else { usize::MAX };
         self.piles.shrink_to(share_of);
-        for layer in self.layers.borrow_mut().all() {
+        for (number, layer) in self.layers.borrow_mut().all().enumerate() {
+            // The plain gaps of a transaction's layer are copies.
+            let pack = |gaps| self.packs.borrow_mut().add(if number == 0 { gaps } else { Vec::new() });
             layer.indexes.retain(|_, regions| {
-                regions.shrink_to(share_of(regions.holder()), &self.eviction);
+                regions.shrink_to(share_of(regions.holder()), &self.eviction, pack);
                 !regions.is_empty()
             });
         }
+    }
+
+    pub fn packed_bytes(&self) -> usize {
+        self.packs.borrow().holder().bytes
+    }
+
+    /// Unpacks the gaps around a key. Tells whether there were any.
+    pub fn unpack(&self, key: &[u8]) -> bool {
+        if !self.packs.borrow().has_around(key) {
+            return false;
+        }
+        // An eviction afterwards could pack them again before the scan has used them.
+        self.budget.enforce();
+        let (mut layers, provisional) = (self.layers.borrow_mut(), self.retention.provisional.borrow());
+        for gap in std::iter::from_fn(|| self.packs.borrow_mut().take_around(key)).flatten() {
+            layers.add(gap, None, &provisional, &self.budget);
+        }
+        true
     }
 
     /// False if the key's index has no gaps.
@@ -146,6 +170,7 @@ impl Gaps {
 
     /// A flush or a compaction may have removed the entries up to the horizon, and those of dropped tables.
     pub fn note_new_sstables(&self, gone: &Gone, horizon_of: impl Fn(&[u8]) -> Timestamp) {
+        self.packs.borrow_mut().note_new_sstables(gone, &horizon_of);
         self.change_all(|name, region| match name.to_be_bytes() {
             prefix if gone.has(&prefix) => region.retain(|_| false),
             prefix => region.note_new_sstables(horizon_of(&prefix)),
@@ -161,6 +186,7 @@ impl Gaps {
         let undecided = version.and_then(|version| self.undecided(version));
         let provisional = self.retention.provisional.borrow();
         self.layers.borrow_mut().all().for_each(|layer| layer.note_load(undecided, &touches, &provisional));
+        self.packs.borrow_mut().forget(&touches, |gap| touches(&gap.start, &gap.end));
         self.change_all(|_, _| ());
         self.piles.note_load(undecided, &touches);
         self.empty_ranges.visit_all(|ranges| ranges.note_load(undecided, &touches));
@@ -254,18 +280,17 @@ impl Gaps {
     /// A cleanup has removed the dead entries of some ranges up to the horizon, which turns their gaps into margins. A scan that opens
     /// behind a gap cannot notice that, and would ask for the cleanup again and again.
     pub fn note_cleanup(&self, ranges: &[(Vec<u8>, Vec<u8>)], horizon_of: impl Fn(&[u8]) -> Timestamp) {
-        self.change_all(|name, region| {
-            let Some((start, end)) = region.span() else { return };
-            let ranges = Vec::from_iter(ranges.iter().filter(|(first, last)| &first[..] < end && start < &last[..]));
-            if ranges.is_empty() {
-                return;
-            }
-            let horizon = horizon_of(&name.to_be_bytes());
-            for gap in &mut region.known.gaps {
-                let is_covered = ranges.iter().any(|(first, last)| *first <= gap.start && gap.end <= *last);
-                if is_covered && gap.condition.is_none() && gap.since.snapshot <= horizon {
-                    (gap.entries, gap.is_met) = (0, false);
-                }
+        let overlaps = |start: &[u8], end: &[u8]| ranges.iter().any(|(first, last)| **first < *end && *start < **last);
+        let is_emptied = |gap: &Gap| {
+            ranges.iter().any(|(first, last)| *first <= gap.start && gap.end <= *last)
+                && gap.condition.is_none()
+                && gap.since.snapshot <= horizon_of(&head_of(&gap.start, 0).to_be_bytes())
+        };
+        self.packs.borrow_mut().forget(overlaps, is_emptied);
+        self.change_all(|_, region| {
+            if region.span().is_some_and(|(start, end)| overlaps(start, end)) {
+                let emptied = region.known.gaps.iter_mut().filter(|gap| is_emptied(gap));
+                emptied.for_each(|gap| (gap.entries, gap.is_met) = (0, false));
             }
         });
     }
@@ -304,6 +329,7 @@ impl Gaps {
             self.layers.borrow_mut().all().for_each(forget_unscanned);
             self.change_all(|_, _| ());
         }
+        self.packs.borrow_mut().note_write(key);
         // The later writes of a large statement add their version to whole gaps, which costs less.
         let (may_split, mut has_condition) = (self.split_keys.get() < CONDITIONS_MAX, false);
         for Layer { indexes, own } in self.layers.borrow_mut().all() {
@@ -489,7 +515,7 @@ impl Gaps {
             });
             filter = layer.indexes.keys().fold(filter, |filter, index| filter | bit_of(*index));
         }
-        self.filter.set(filter);
+        self.filter.set(filter | self.packs.borrow().filter());
         self.conditions.update(|most| most.min(conditions));
         self.budget.enforce();
     }

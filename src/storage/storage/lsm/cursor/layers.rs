@@ -126,10 +126,7 @@ impl Layers {
             self.copy(&gap, owner, budget);
         }
         for (_, layer) in self.own.iter_mut().filter(|(other, _)| gap.condition.is_none() || Some(*other) == owner) {
-            if let Some(regions) = layer.indexes.get_mut(&name) {
-                is_kept |= !regions.within(&gap.start, &gap.end).is_empty();
-                regions.add(gap.clone());
-            }
+            is_kept |= layer.indexes.get_mut(&name).is_some_and(|regions| regions.add(gap.clone()));
         }
         if !is_kept || !gap.is_private() {
             self.shared.indexes.entry(name).or_insert_with(|| Region::new(budget).into()).add(gap);

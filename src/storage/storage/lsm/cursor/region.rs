@@ -21,6 +21,8 @@ const UNCOUNTED_BYTES: usize = 1 << 10;
 const GAPS_PER_JOINED_CONDITION: usize = 16;
 /// So many gaps of a region are not joined; see [`IndexGaps::join_undecided`].
 const SPARED_GAPS: usize = 96;
+/// Evicted gaps are packed if those of their region save a step for so many bytes.
+const PACKED_BYTES_PER_STEP: usize = 256;
 
 /// The gaps in one key range of an index.
 pub struct Region {
@@ -226,25 +228,38 @@ impl Region {
     }
 
     /// Frees so many bytes or a quarter, whichever is more, as far as it can without evicting a gap that is worth more than this.
-    pub fn evict(&mut self, worth_max: u64, bytes: usize) {
+    /// Returns the evicted gaps that are worth packing.
+    pub fn evict(&mut self, worth_max: u64, bytes: usize) -> Vec<Gap> {
         let target = self.bytes().saturating_sub(bytes.max(self.bytes() / 4));
         // That costs no scan a step, and frees up to half.
         self.known.absorb_margins((&[], KEY_MAX));
         self.known.gaps.shrink_to_fit();
         self.count();
         let (mut owed, before) = (self.bytes().saturating_sub(target), self.len());
-        self.known.gaps.retain(|gap| {
-            let goes = owed > 0 && gap.worth() <= worth_max;
+        let is_worth_packing = self.is_worth_packing();
+        let is_packed = |gap: &Gap| is_worth_packing && gap.condition.is_none();
+        let evicted = self.known.gaps.extract_if(.., |gap| {
+            // A few gaps at a time would make small packs, which save little memory.
+            let goes = (owed > 0 || is_packed(gap)) && gap.worth() <= worth_max;
             owed = owed.saturating_sub(if goes { gap.bytes() } else { 0 });
-            !goes
+            goes
         });
+        let packed = Vec::from_iter(evicted.filter(is_packed));
         // The margin of a gap may have gone, and the scan that meets the gap again finds that anew.
-        let keeps_margins = self.len() == before;
+        let keeps_margins = self.len() + packed.len() == before;
         for gap in &mut self.known.gaps {
             (gap.age, gap.is_met) = (gap.age.saturating_add(1), gap.is_met && keeps_margins);
         }
         self.known.gaps.shrink_to_fit();
         self.count();
+        packed
+    }
+
+    /// Margins alone save less time than it takes to unpack them.
+    fn is_worth_packing(&self) -> bool {
+        let plain = || self.known.gaps.iter().filter(|gap| gap.condition.is_none());
+        let entries = plain().map(|gap| gap.entries).fold(0, u64::saturating_add);
+        entries >= (plain().map(Gap::bytes).sum::<usize>() / PACKED_BYTES_PER_STEP) as u64
     }
 
     #[inline]

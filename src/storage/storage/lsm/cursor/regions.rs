@@ -102,10 +102,10 @@ impl Regions {
         }
     }
 
-    /// Adds a gap, unless it lies in no region. The regions that it overlaps become one.
-    pub fn add(&mut self, gap: Gap) {
+    /// Adds a gap, unless it lies in no region. The regions that it overlaps become one. Tells whether it has.
+    pub fn add(&mut self, gap: Gap) -> bool {
         let places = self.places_of(&gap.start, &gap.end);
-        let Some((first, later)) = self.regions[places.clone()].split_first_mut() else { return };
+        let Some((first, later)) = self.regions[places.clone()].split_first_mut() else { return false };
         later.iter_mut().for_each(|later| first.take(later));
         first.add(gap);
         self.age = 0;
@@ -113,6 +113,7 @@ impl Regions {
             self.regions.drain(places.start + 1..places.end);
         }
         self.balance(places.start);
+        true
     }
 
     /// Keeps the region at this place from growing too large, or so small that scans pass many bounds.
@@ -155,8 +156,8 @@ impl Regions {
         self.regions.retain(|region| !region.is_empty());
     }
 
-    /// Evicts gaps from the quarter that is worth least, until it has no more than so many bytes.
-    pub fn shrink_to(&mut self, bytes_max: usize, eviction: &RandomEviction) {
+    /// Evicts gaps from the quarter that is worth least, until it has no more than so many bytes. `pack` gets those that are worth it.
+    pub fn shrink_to(&mut self, bytes_max: usize, eviction: &RandomEviction, mut pack: impl FnMut(Vec<Gap>)) {
         let mut bytes = self.bytes();
         self.age += 1;
         while bytes > bytes_max {
@@ -164,7 +165,7 @@ impl Regions {
             let (earlier, later) = self.regions.split_at_mut(first);
             for region in later.iter_mut().chain(earlier) {
                 let others = bytes - region.bytes();
-                region.evict(worth_max, bytes - bytes_max);
+                pack(region.evict(worth_max, bytes - bytes_max));
                 bytes = others + region.bytes();
                 if bytes <= bytes_max {
                     break;

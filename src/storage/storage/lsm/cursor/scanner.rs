@@ -10,7 +10,7 @@ use super::{
     progress::Progress,
     report::{EDGE_BYTES_MAX, Report},
     sources::{Direction, Range, key_of, merge_of},
-    survey::{FEW_GAPS, Survey},
+    survey::{FEW_GAPS, Recorded, Survey},
     tiling::Tiling,
     usage::{Purpose, Usage},
     watches::{ROWS_MAX, Scan},
@@ -257,13 +257,15 @@ impl Scanner {
         Scan::of((key_of(&self.origin), self.reached().or(key_of(&self.limit))), self.direction, self.progress.found)
     }
 
-    /// Tiles the range that it has read, if that is due. `in_runs` are its steps in runs of dead keys. Returns the steps that this takes.
+    /// Tiles the range that it has read, if that is due. Returns the steps that this takes.
     #[inline(never)]
-    fn tile(&self, in_runs: u64) -> Option<u64> {
+    fn tile(&self, recorded: Option<&Recorded>) -> Option<u64> {
         let (gaps, forward) = (&self.cleanup.gaps, self.direction == Direction::Forward);
+        let (in_runs, new_gaps) = recorded.map_or((0, 0), |recorded| (recorded.found, recorded.gaps));
         let near = bound_of(&self.origin, forward)?;
         let steps = self.progress.avoidable().saturating_sub(in_runs + self.lookups.as_ref().map_or(0, |it| it.steps));
-        let steps = steps.max(self.pile_steps.get());
+        // The next descending scan would take a step into each new gap.
+        let steps = steps.max(self.pile_steps.get()) + if forward { 0 } else { new_gaps };
         if !self.usage.needs_tiling(steps, self.progress.found) || !self.is_current() {
             return None;
         }
@@ -328,7 +330,7 @@ impl Scanner {
             return self.cleanup.watches.note_lookahead(&self.scan());
         }
         if progress.skipped > 0 {
-            let steps = self.tile(recorded.as_ref().map_or(0, |recorded| recorded.found));
+            let steps = self.tile(recorded.as_ref());
             self.cleanup.skipped_total.update(|total| total + steps.unwrap_or(0));
         }
         let is_page = self.usage.purpose == Purpose::Page;

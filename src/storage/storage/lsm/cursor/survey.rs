@@ -12,6 +12,7 @@ use super::{
     gaps::Gaps,
     sources::is_beyond,
     trace::{Trace, WriteMark},
+    usage::Usage,
     watches::ROWS_MAX,
 };
 use crate::storage::lsm::{
@@ -31,6 +32,8 @@ const LONG_RUN_ENTRIES: u64 = 32;
 const EARLY_ENTRIES: u64 = 64;
 /// A long scan looks for a gap once a run has so many entries.
 const LOOKUP_ENTRIES: u64 = 8;
+/// It looks for a pack once a run has so many.
+const UNPACKING_ENTRIES: u64 = 64;
 /// Runs with fewer entries in all are left to a later scan, if their index has many gaps and this scan has used none.
 const NEW_ENTRIES_MIN: u64 = 4;
 /// An index with fewer gaps takes even those that save a single step.
@@ -53,6 +56,8 @@ pub struct Recorded {
     pub entries: u64,
     /// Those, or the entries of the runs that it has discarded.
     pub found: u64,
+    /// The runs that it has added.
+    pub gaps: u64,
     /// Their index had no gaps.
     pub are_first: bool,
     /// It missed writes and had to discard runs among its first rows, which the next poll should not meet again.
@@ -221,6 +226,8 @@ pub struct Survey {
     /// See [`Survey::is_at_single_key`].
     is_at_single_key: bool,
     next_gap: NextGap,
+    /// After so many steps, a short scan unpacks the gaps around its next key.
+    pub unpacks_at: u64,
     runs: Option<Box<Runs>>,
     pub spare: Rc<Spare>,
 }
@@ -236,6 +243,7 @@ impl Survey {
             is_at_origin: true,
             is_at_single_key: false,
             next_gap: NextGap::None,
+            unpacks_at: Usage::default().steps_before_unpacking(),
             runs: None,
             spare,
         }
@@ -307,6 +315,18 @@ impl Survey {
             self.end_run(progress, |last| last != key);
             self.record_early(progress.found, gaps, active);
         }
+        if progress.skipped >= self.unpacks_at {
+            self.unpack(gaps, key, progress);
+        }
+    }
+
+    /// From then on, each further step may mean that the scan has come to the next pack.
+    #[inline(never)]
+    fn unpack(&mut self, gaps: &Gaps, key: &[u8], progress: Progress) {
+        self.unpacks_at = if progress.is_short() && gaps.packed_bytes() > 0 { progress.skipped + 1 } else { u64::MAX };
+        if progress.is_short() && gaps.unpack(key) {
+            self.next_gap = NextGap::Unknown;
+        }
     }
 
     /// After a row its reader may wait for long, and writes may cost the scan its runs. So long ones become gaps at once.
@@ -359,8 +379,12 @@ impl Survey {
     #[inline(never)]
     fn look_up(&mut self, gaps: &Gaps, key: &[u8], progress: &mut Progress) -> bool {
         let run = self.runs.as_ref().filter(|_| self.is_in_run);
-        if !progress.is_short() && run.is_none_or(|run| progress.skipped - run.skipped_before < LOOKUP_ENTRIES) {
-            return false;
+        match run.map_or(0, |run| progress.skipped - run.skipped_before) {
+            _ if progress.is_short() && progress.skipped >= self.unpacks_at => self.unpack(gaps, key, *progress),
+            _ if progress.is_short() => {}
+            ..LOOKUP_ENTRIES => return false,
+            ..UNPACKING_ENTRIES => {}
+            _ => _ = gaps.unpack(key),
         }
         self.stop_at_other_index(key, *progress);
         gaps.follow(key, &self.reader, self.forward, |chain| {
@@ -467,6 +491,7 @@ impl Survey {
                     runs.join_to_rows(gaps, &margins);
                 }
                 (recorded.entries, recorded.are_first) = (entries, known == Some(0));
+                recorded.gaps = runs.finished.len() as u64;
             } else {
                 let lost = runs.finished[runs.recorded..].iter().filter(|run| run.rows < ROWS_MAX);
                 let early: u64 = lost.map(|run| run.entries).sum();

@@ -79,6 +79,7 @@ impl Tiling<'_> {
     /// The first key from a bound on that is in no gap. The keys before it get margins.
     fn next_key(&self, from: &mut Vec<u8>, end: &[u8], merge: &mut Option<Merge>) -> Option<Vec<u8>> {
         while from.as_slice() < end {
+            self.gaps.unpack(from);
             let chain = self.gaps.follow_from(from, &self.reader, true, |it| (it.far.to_vec(), it.is_at_single_key));
             if let Some((far, is_at_single_key)) = chain {
                 if is_at_single_key {

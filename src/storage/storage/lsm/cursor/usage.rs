@@ -52,6 +52,12 @@ impl Usage {
         Usage { free_steps: 0, ..self }
     }
 
+    /// Unpacking gaps takes more time than a few steps, and most scans at random places take no more.
+    #[inline]
+    pub(super) fn steps_before_unpacking(self) -> u64 {
+        u64::from(self.free_steps) / 2 + 1
+    }
+
     /// Whether a cursor with so many rows has taken enough steps, outside its runs of dead keys, to tile its range.
     #[inline]
     pub(super) fn needs_tiling(self, steps: u64, rows: u64) -> bool {

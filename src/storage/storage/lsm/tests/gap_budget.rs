@@ -1,11 +1,14 @@
 //! The trees of a core keep their gaps within one budget, and forget those that are of no use.
 
-use super::{open, row_key, simulated, undecided::register, write_rows};
+use super::{bulk_of, open, row_key, simulated, undecided::register, write_rows};
 use crate::base::{ids::StorageId, time::Timestamp};
+use crate::env::Env;
+use crate::storage::log::LogPosition;
 use crate::storage::lsm::{Direction, Lsm, Options, Resolution, View, head::head_of, retention::Gone};
 use std::ops::{Bound, Range};
 
 const LIMIT: usize = 1 << 20;
+const SMALL_LIMIT: usize = 128 << 10;
 
 /// Leaves a run of so many deleted rows behind every tenth row.
 fn scatter(lsm: &Lsm, table: u32, runs: Range<u64>, deleted: u64) {
@@ -15,19 +18,26 @@ fn scatter(lsm: &Lsm, table: u32, runs: Range<u64>, deleted: u64) {
     }
 }
 
+/// The rows and the steps of a scan over some of those runs.
+async fn scan(lsm: &Lsm, table: u32, runs: Range<u64>, snapshot: u64) -> (u64, u64) {
+    let before = lsm.statistics().skipped_entries;
+    let range = (Bound::Included(row_key(table, 10 * runs.start)), Bound::Excluded(row_key(table, 10 * runs.end)));
+    let (mut cursor, mut rows) = (lsm.cursor(View::at(Timestamp(snapshot)), range, Direction::Forward), 0);
+    while cursor.next().await.unwrap() {
+        rows += 1;
+    }
+    drop(cursor);
+    (rows, lsm.statistics().skipped_entries - before)
+}
+
 /// Reads those rows in scans of a hundred, and returns the most steps of one.
 async fn poll(lsm: &Lsm, table: u32, runs: Range<u64>) -> u64 {
     let mut most = 0;
     for first in runs.clone().step_by(100) {
-        let (before, last) = (lsm.statistics().skipped_entries, runs.end.min(first + 100));
-        let range = (Bound::Included(row_key(table, 10 * first)), Bound::Excluded(row_key(table, 10 * last)));
-        let (mut cursor, mut rows) = (lsm.cursor(View::at(Timestamp(3)), range, Direction::Forward), 0);
-        while cursor.next().await.unwrap() {
-            rows += 1;
-        }
-        drop(cursor);
+        let last = runs.end.min(first + 100);
+        let (rows, steps) = scan(lsm, table, first..last, 3).await;
         assert_eq!(rows, last - first);
-        most = most.max(lsm.statistics().skipped_entries - before);
+        most = most.max(steps);
     }
     most
 }
@@ -50,11 +60,92 @@ fn a_large_index_evicts_only_its_own_gaps_and_keeps_those_in_use() {
             costly += u32::from(poll(&lsm, 2, 0..100).await > 100);
             assert!(used(&lsm) <= LIMIT);
         }
-        assert!(costly <= 10, "{costly} of 99 polls");
+        assert_eq!(costly, 0);
         assert_eq!(poll(&lsm, 1, 0..100).await, 0);
-        assert!(used(&lsm) > LIMIT / 2 && poll(&lsm, 2, 100..10_000).await >= 1800, "the control");
+        assert!(used(&lsm) > LIMIT / 2 && lsm.engine().cleanup.gaps.packed_bytes() > 0, "the control");
         lsm.close().await.unwrap();
     });
+}
+
+#[test]
+fn packs_take_at_most_half_of_the_budget() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 256 << 20)).await;
+        let gaps = &lsm.engine().cleanup.gaps;
+        gaps.budget.set_limits(SMALL_LIMIT, 128);
+        scatter(&lsm, 1, 0..10_000, 1);
+        poll(&lsm, 1, 0..10_000).await;
+        assert!((SMALL_LIMIT / 4..=SMALL_LIMIT / 2).contains(&gaps.packed_bytes()), "{}", gaps.packed_bytes());
+        assert!(poll(&lsm, 1, 0..10_000).await >= 200, "the control: some were evicted");
+        lsm.close().await.unwrap();
+    });
+}
+
+/// A tree with packed gaps between the rows of table 1.
+async fn with_packs(env: &Env) -> Lsm {
+    let lsm = open(env, &Options::new("/lsm", 64 << 20)).await;
+    lsm.engine().cleanup.gaps.budget.set_limits(SMALL_LIMIT, 128);
+    scatter(&lsm, 1, 0..2000, 4);
+    poll(&lsm, 1, 0..2000).await;
+    assert!(lsm.engine().cleanup.gaps.packed_bytes() > 0);
+    lsm
+}
+
+#[test]
+fn packed_gaps_hide_no_row_that_is_written_or_loaded_later() {
+    for (step, is_loaded) in [(100, false), (1, false), (100, true), (1, true)] {
+        simulated(|env| async move {
+            let lsm = with_packs(&env).await;
+            let keys = Vec::from_iter((0..2000).step_by(step).map(|run| row_key(1, 10 * run + 2)));
+            if is_loaded {
+                register(&lsm, &[4], Resolution::Open);
+                drop(lsm.install(bulk_of(&env, keys.iter().map(|key| (key.clone(), Some(&b"new"[..]))), 4).await));
+                register(&lsm, &[4], Resolution::Committed(Timestamp(5)));
+            } else {
+                lsm.apply(keys.iter().map(|key| (&key[..], Some(&b"new"[..]))), Timestamp(4), LogPosition(4));
+            }
+            for first in (0..2000).step_by(100) {
+                assert_eq!(scan(&lsm, 1, first..first + 100, 5).await.0, 100 + 100 / step as u64);
+            }
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn only_a_scan_that_has_taken_some_steps_unpacks_gaps() {
+    simulated(|env| async move {
+        let lsm = with_packs(&env).await;
+        let gaps = &lsm.engine().cleanup.gaps;
+        gaps.budget.set_limits(LIMIT, 128);
+        let before = gaps.packed_bytes();
+        for run in (0..2000).step_by(20) {
+            poll(&lsm, 1, run..run + 1).await;
+        }
+        assert_eq!(gaps.packed_bytes(), before);
+        assert!(poll(&lsm, 1, 0..2000).await <= 30 && gaps.packed_bytes() < before / 10);
+        lsm.close().await.unwrap();
+    });
+}
+
+#[test]
+fn packs_go_with_a_cleanup_or_their_table() {
+    for reason in ["cleanup", "drop", "none"] {
+        simulated(|env| async move {
+            let lsm = with_packs(&env).await;
+            let gaps = &lsm.engine().cleanup.gaps;
+            match reason {
+                "cleanup" => gaps.note_cleanup(&[(vec![], row_key(2, 0))], |_| Timestamp(3)),
+                "drop" => {
+                    _ = lsm.engine().gone.replace(Gone { storages: [StorageId(1)].into(), ..Gone::default() }.into())
+                }
+                _ => gaps.note_cleanup(&[(vec![], row_key(2, 0))], |_| Timestamp(2)),
+            }
+            lsm.flush().await.unwrap();
+            assert_eq!(gaps.packed_bytes() > 0, reason == "none", "{reason}");
+            lsm.close().await.unwrap();
+        });
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::ops::Bound;
 const JOBS: u64 = 100;
 /// The row numbers from one job to the next.
 const SPACING: u64 = 5;
+const SMALL_BUDGET: usize = 1 << 20;
 
 /// Queues of a hundred jobs.
 struct Queues {
@@ -87,6 +88,25 @@ fn queues_with_deleted_rows_between_their_jobs() {
         queues.write_all(1..SPACING, None, 3);
         expect_few_steps(queues, direction, 800).await;
     });
+}
+
+/// Their gaps need five times the budget, unless they are packed.
+#[test]
+fn more_queues_than_the_budget_holds() {
+    for has_old_versions in [false, true] {
+        with_queues(200, async move |queues, direction| {
+            let gaps = &queues.lsm.engine().cleanup.gaps;
+            gaps.budget.set_limits(SMALL_BUDGET, 1024);
+            queues.write_all(0..SPACING, Some(b"job"), 2);
+            queues.write_all(1..SPACING, None, 3);
+            (4..6).filter(|_| has_old_versions).for_each(|at| queues.write_all(0..1, Some(b"job"), at));
+            expect_few_steps(queues, direction, 800).await;
+            assert!(gaps.packed_bytes() > 0 && gaps.budget.used() <= SMALL_BUDGET + (32 << 10));
+            queues.lsm.flush().await.unwrap();
+            let steps = queues.poll_all(direction).await;
+            assert!(steps <= 100, "{}, {direction:?}: {steps} steps", queues.share_a_table);
+        });
+    }
 }
 
 #[test]
