@@ -124,7 +124,7 @@ impl Cursor {
     #[inline]
     pub fn set_usage(&mut self, usage: Usage) {
         self.scan.usage = usage;
-        self.scan.survey.unpacks_at = usage.steps_before_unpacking();
+        self.scan.survey.set_usage(usage);
     }
 
     /// See [`Usage`].

@@ -227,7 +227,9 @@ pub struct Survey {
     is_at_single_key: bool,
     next_gap: NextGap,
     /// After so many steps, a short scan unpacks the gaps around its next key.
-    pub unpacks_at: u64,
+    unpacks_at: u64,
+    /// See [`Usage::checked_gaps`].
+    checked_gaps: u8,
     runs: Option<Box<Runs>>,
     pub spare: Rc<Spare>,
 }
@@ -244,9 +246,16 @@ impl Survey {
             is_at_single_key: false,
             next_gap: NextGap::None,
             unpacks_at: Usage::default().steps_before_unpacking(),
+            checked_gaps: Usage::default().checked_gaps(),
             runs: None,
             spare,
         }
+    }
+
+    /// Precedes the cursor's first step.
+    #[inline]
+    pub fn set_usage(&mut self, usage: Usage) {
+        (self.unpacks_at, self.checked_gaps) = (usage.steps_before_unpacking(), usage.checked_gaps());
     }
 
     /// If a new cursor's origin lies in a gap, moves it behind the gap and returns what it was.
@@ -436,7 +445,8 @@ impl Survey {
                 return false;
             }
             let runs = self.runs.get_or_insert_with(|| self.spare.dead_runs());
-            let Some(chain) = chain.filter(|chain| chain.is_met || chain.is_at_single_key) else {
+            let is_trusted = runs.met.len() >= self.checked_gaps.into();
+            let Some(chain) = chain.filter(|chain| chain.is_met || chain.is_at_single_key || is_trusted) else {
                 set_bound(&mut runs.before_next, start.strip_suffix(&[0]).unwrap_or(start), false);
                 self.next_gap = NextGap::Known;
                 return false;

@@ -1,4 +1,4 @@
-//! What the reader of a cursor is doing. It decides when the cursor tiles its range for later scans (`tiling`), and never changes its rows.
+//! What the reader of a cursor is doing. It decides when the cursor tiles its range (`tiling`) or unpacks gaps (`packs`), and never changes its rows.
 
 use super::watches::ROWS_MAX;
 
@@ -55,7 +55,13 @@ impl Usage {
     /// Unpacking gaps takes more time than a few steps, and most scans at random places take no more.
     #[inline]
     pub(super) fn steps_before_unpacking(self) -> u64 {
-        u64::from(self.free_steps) / 2 + 1
+        (2 * u64::from(self.free_steps)).max(1)
+    }
+
+    /// A cursor steps into the gaps that a flush may have emptied. After so many with entries it seeks past the rest, which later scans check.
+    #[inline]
+    pub(super) fn checked_gaps(self) -> u8 {
+        self.free_steps / 2 + 1
     }
 
     /// Whether a cursor with so many rows has taken enough steps, outside its runs of dead keys, to tile its range.

@@ -123,7 +123,7 @@ fn only_a_scan_that_has_taken_some_steps_unpacks_gaps() {
             poll(&lsm, 1, run..run + 1).await;
         }
         assert_eq!(gaps.packed_bytes(), before);
-        assert!(poll(&lsm, 1, 0..2000).await <= 30 && gaps.packed_bytes() < before / 10);
+        assert!(poll(&lsm, 1, 0..2000).await <= 60 && gaps.packed_bytes() < before / 10);
         lsm.close().await.unwrap();
     });
 }

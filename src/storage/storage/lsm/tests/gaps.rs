@@ -32,8 +32,10 @@ fn a_run_of_dead_keys_costs_at_most_one_step() {
                     lsm.flush().await.unwrap();
                 }
                 assert!(cost(&lsm, 3, first).await.1 >= 120 * (spacing - 1));
-                // The gap that a descending scan meets first is not joined to the row before it.
-                for (direction, steps) in DIRECTIONS.into_iter().zip([u64::from(first == Direction::Backward), 60]) {
+                // A descending scan steps into each gap, unless the first one was descending too and has tiled the range.
+                for (direction, steps) in
+                    DIRECTIONS.into_iter().zip([0, if first == Direction::Forward { 60 } else { 1 }])
+                {
                     let found = cost(&lsm, 3, direction).await;
                     assert_eq!(found, (60, steps), "{spacing} {flushes} {first:?} {direction:?}");
                     assert_eq!(cost(&lsm, 2, direction).await.0 as u64, 60 * spacing);
@@ -100,23 +102,40 @@ fn a_scan_does_not_seek_past_gaps_that_may_be_empty() {
             let options = Options::new("/lsm", 64 << 20);
             options.retention.horizon.set(Timestamp(horizon));
             let lsm = open(&env, &options).await;
-            write_rows(&lsm, 1, 0..200, Some(b"job"), 2);
-            (0..200).step_by(10).for_each(|row| write_rows(&lsm, 1, row + 1..row + 10, None, 3));
+            write_rows(&lsm, 1, 0..100, Some(b"job"), 2);
+            (0..100).step_by(10).for_each(|row| write_rows(&lsm, 1, row + 1..row + 10, None, 3));
             cost(&lsm, 3, Direction::Forward).await;
-            assert_eq!(cost(&lsm, 3, Direction::Forward).await, (20, 0));
+            assert_eq!(cost(&lsm, 3, Direction::Forward).await, (10, 0));
             match refills {
-                true => (0..200).step_by(10).for_each(|row| write_rows(&lsm, 1, row + 5..row + 6, Some(b"job"), 4)),
+                true => (0..100).step_by(10).for_each(|row| write_rows(&lsm, 1, row + 5..row + 6, Some(b"job"), 4)),
                 false => lsm.flush().await.unwrap(),
             }
             let mut cursor =
                 lsm.cursor(View::at(Timestamp(4)), (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
             while cursor.next().await.unwrap() {}
-            assert_eq!(cursor.jumps(), if may_be_empty { 0 } else { 20 });
+            assert_eq!(cursor.jumps(), if may_be_empty { 0 } else { 10 });
             drop(cursor);
-            assert_eq!(cost(&lsm, 4, Direction::Forward).await, (if refills { 40 } else { 20 }, 0));
+            assert_eq!(cost(&lsm, 4, Direction::Forward).await, (if refills { 20 } else { 10 }, 0));
             lsm.close().await.unwrap();
         });
     }
+}
+
+#[test]
+fn a_scan_checks_only_some_of_many_gaps_that_may_be_empty() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+        write_rows(&lsm, 1, 0..300, Some(b"job"), 2);
+        lsm.flush().await.unwrap();
+        (0..300).step_by(10).for_each(|row| write_rows(&lsm, 1, row + 1..row + 10, None, 3));
+        cost(&lsm, 3, Direction::Forward).await;
+        lsm.retention().horizon.set(Timestamp(3));
+        lsm.flush().await.unwrap();
+        for steps in [13, 13, 4, 0] {
+            assert_eq!(cost(&lsm, 3, Direction::Forward).await, (30, steps));
+        }
+        lsm.close().await.unwrap();
+    });
 }
 
 /// The keys are those of an index on a priority and a serial number, so new jobs land between dead ones.

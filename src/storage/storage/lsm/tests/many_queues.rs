@@ -102,6 +102,8 @@ fn more_queues_than_the_budget_holds() {
             (4..6).filter(|_| has_old_versions).for_each(|at| queues.write_all(0..1, Some(b"job"), at));
             expect_few_steps(queues, direction, 800).await;
             assert!(gaps.packed_bytes() > 0 && gaps.budget.used() <= SMALL_BUDGET + (32 << 10));
+            // The flush keeps the tombstones, but the gaps cannot know that.
+            queues.lsm.retention().horizon.set(Timestamp(9));
             queues.lsm.flush().await.unwrap();
             let steps = queues.poll_all(direction).await;
             assert!(steps <= 100, "{}, {direction:?}: {steps} steps", queues.share_a_table);
@@ -224,8 +226,8 @@ fn a_purge_of_all_queues_costs_one_poll() {
         queues.poll_all(direction).await;
         queues.write_all(0..1, None, 4);
         let steps = async || super::gaps::cost(&queues.lsm, 9, direction).await;
-        assert!(steps().await.1 >= 200, "the control");
+        assert!(steps().await.1 >= 100, "the control");
         let (rows, steps) = steps().await;
-        assert!(rows == 0 && steps <= 100, "{}, {direction:?}: {steps} steps", queues.share_a_table);
+        assert!(rows == 0 && steps <= 50, "{}, {direction:?}: {steps} steps", queues.share_a_table);
     });
 }
