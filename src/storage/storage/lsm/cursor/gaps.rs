@@ -134,16 +134,17 @@ impl Gaps {
     pub(super) fn shrink_to(&self, level: usize, is_needed: impl Fn() -> bool) {
         let share_of = |holder: Holder| if is_needed() { holder.share(level) } else { usize::MAX };
         self.piles.shrink_to(share_of);
+        let mut packs = self.packs.borrow_mut();
         for (number, layer) in self.layers.borrow_mut().all().enumerate() {
-            // The plain gaps of a transaction's layer are copies.
-            let pack = |gaps| self.packs.borrow_mut().add(if number == 0 { gaps } else { Vec::new() });
+            // The shared layer comes first. The others have only copies of its plain gaps.
             layer.indexes.retain(|_, regions| {
-                regions.shrink_to(share_of(regions.holder()), &self.eviction, pack);
+                regions.shrink_to(share_of(regions.holder()), &self.eviction, (number == 0).then_some(&mut *packs));
                 !regions.is_empty()
             });
         }
     }
 
+    /// The memory of its packs.
     pub fn packed_bytes(&self) -> usize {
         self.packs.borrow().holder().bytes
     }

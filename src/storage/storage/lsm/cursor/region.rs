@@ -5,6 +5,7 @@
 
 use super::budget::{Charge, GapBudget};
 use super::index_gaps::{Gap, IndexGaps};
+use super::packs::Packs;
 use super::undecided::{Condition, NOTICES_APART, Own, Undecided, refresh};
 use crate::{
     base::time::Timestamp,
@@ -228,15 +229,15 @@ impl Region {
     }
 
     /// Frees so many bytes or a quarter, whichever is more, as far as it can without evicting a gap that is worth more than this.
-    /// Returns the evicted gaps that are worth packing.
-    pub fn evict(&mut self, worth_max: u64, bytes: usize) -> Vec<Gap> {
+    /// If there are `packs`, they get the evicted gaps that are worth it.
+    pub fn evict(&mut self, worth_max: u64, bytes: usize, packs: Option<&mut Packs>) {
         let target = self.bytes().saturating_sub(bytes.max(self.bytes() / 4));
         // That costs no scan a step, and frees up to half.
         self.known.absorb_margins((&[], KEY_MAX));
         self.known.gaps.shrink_to_fit();
         self.count();
         let (mut owed, before) = (self.bytes().saturating_sub(target), self.len());
-        let is_worth_packing = self.is_worth_packing();
+        let is_worth_packing = packs.is_some() && self.is_worth_packing();
         let is_packed = |gap: &Gap| is_worth_packing && gap.condition.is_none();
         let evicted = self.known.gaps.extract_if(.., |gap| {
             // A few gaps at a time would make small packs, which save little memory.
@@ -252,7 +253,9 @@ impl Region {
         }
         self.known.gaps.shrink_to_fit();
         self.count();
-        packed
+        if let Some(packs) = packs {
+            packs.add(packed);
+        }
     }
 
     /// Margins alone save less time than it takes to unpack them.

@@ -6,7 +6,7 @@
 use super::budget::Holder;
 use super::eviction::RandomEviction;
 use super::index_gaps::Gap;
-use super::region::Region;
+use super::{packs::Packs, region::Region};
 
 /// So many gaps tell which are worth least.
 const SAMPLED_GAPS: usize = 256;
@@ -156,8 +156,8 @@ impl Regions {
         self.regions.retain(|region| !region.is_empty());
     }
 
-    /// Evicts gaps from the quarter that is worth least, until it has no more than so many bytes. `pack` gets those that are worth it.
-    pub fn shrink_to(&mut self, bytes_max: usize, eviction: &RandomEviction, mut pack: impl FnMut(Vec<Gap>)) {
+    /// Evicts gaps from the quarter that is worth least, until it has no more than so many bytes.
+    pub fn shrink_to(&mut self, bytes_max: usize, eviction: &RandomEviction, mut packs: Option<&mut Packs>) {
         let mut bytes = self.bytes();
         self.age += 1;
         while bytes > bytes_max {
@@ -165,7 +165,7 @@ impl Regions {
             let (earlier, later) = self.regions.split_at_mut(first);
             for region in later.iter_mut().chain(earlier) {
                 let others = bytes - region.bytes();
-                pack(region.evict(worth_max, bytes - bytes_max));
+                region.evict(worth_max, bytes - bytes_max, packs.as_deref_mut());
                 bytes = others + region.bytes();
                 if bytes <= bytes_max {
                     break;
