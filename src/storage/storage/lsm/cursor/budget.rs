@@ -35,6 +35,9 @@ pub struct GapBudget {
     resized_at: Cell<usize>,
     /// The bytes that were evicted lately.
     evicted: Cell<usize>,
+    /// Those of the current eviction that were not packed.
+    lost: Cell<usize>,
+    ticks: Cell<u64>,
 }
 
 impl GapBudget {
@@ -48,6 +51,8 @@ impl GapBudget {
             used: Cell::new(0),
             resized_at: Cell::new(0),
             evicted: Cell::new(0),
+            lost: Cell::new(0),
+            ticks: Cell::new(0),
         }
     }
 
@@ -87,8 +92,19 @@ impl GapBudget {
         self.limit() / 4
     }
 
+    /// An eviction forgets so many bytes of gaps or piles for good.
+    pub fn note_lost(&self, bytes: usize) {
+        self.lost.update(|lost| lost + bytes);
+    }
+
+    /// Counts the calls of [`GapBudget::tick`].
+    pub fn ticks(&self) -> u64 {
+        self.ticks.get()
+    }
+
     /// To be called twice a second. It also returns to the block cache what has been freed.
     pub fn tick(&self) {
+        self.ticks.update(|ticks| ticks + 1);
         self.evicted.update(|evicted| evicted.saturating_sub(self.evicted_max() / FORGETTING_TICKS));
         self.enforce();
     }
@@ -116,8 +132,12 @@ impl GapBudget {
         memory.resize_cache();
     }
 
-    /// Evicts what the packs of all trees have beyond their share.
+    /// Evicts what the packs of all trees have beyond their share. Idle ones also make room for what could not be packed.
     fn shrink_packs(&self, trees: &[&RefCell<Packs>]) {
+        let mut owed = self.lost.take();
+        for packs in trees {
+            owed = owed.saturating_sub(packs.borrow_mut().evict_idle(owed));
+        }
         let holders = Vec::from_iter(trees.iter().map(|packs| packs.borrow().holder()));
         let excess = holders.iter().map(|it| it.bytes).sum::<usize>().saturating_sub(self.limit() / PACKED_SHARE);
         if excess > 0 {

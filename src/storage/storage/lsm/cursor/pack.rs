@@ -21,11 +21,13 @@ pub struct Pack {
     pub horizon: Option<Timestamp>,
     /// So many evictions spare it. That grows with the logarithm of the steps that it saves.
     pub chances: u32,
+    /// The tick of the budget at which it was packed.
+    pub packed_at: u64,
 }
 
 impl Pack {
     /// The gaps must be ordered and disjoint, and have had so many writes without a scan.
-    pub fn new(gaps: &[Gap], writes: u64) -> Pack {
+    pub fn new(gaps: &[Gap], writes: u64, packed_at: u64) -> Pack {
         let start = gaps.first().map_or(&[][..], |first| &first.start);
         let (mut bytes, mut last, mut moment) = (Vec::with_capacity(32 * gaps.len()), start, FIRST_MOMENT);
         for gap in gaps {
@@ -39,7 +41,15 @@ impl Pack {
         }
         bytes.shrink_to_fit();
         let entries = gaps.iter().map(|gap| gap.entries).fold(1, u64::saturating_add);
-        Pack { start: start.into(), bytes, gaps: gaps.len(), writes, horizon: None, chances: entries.ilog(4) }
+        Pack {
+            start: start.into(),
+            bytes,
+            gaps: gaps.len(),
+            writes,
+            horizon: None,
+            chances: entries.ilog(4),
+            packed_at,
+        }
     }
 
     /// The memory that it owns.
@@ -116,13 +126,13 @@ mod tests {
         let long = [b'x'; 300];
         let gaps =
             [gap(b"", b"a", (0, 0), 3), gap(b"a", b"ab", (u64::MAX, 7), 0), gap(b"ab\0", &long, (5, 1 << 40), 1 << 50)];
-        assert_eq!(fields(&Pack::new(&gaps, 0).unpack().gaps), fields(&gaps));
+        assert_eq!(fields(&Pack::new(&gaps, 0, 0).unpack().gaps), fields(&gaps));
     }
 
     #[test]
     fn they_lose_the_written_keys_and_what_a_flush_may_have_changed() {
         let mut pack =
-            Pack::new(&[gap(b"a", b"c", (3, 1), 8), gap(b"d", b"e", (3, 1), 8), gap(b"f", b"g", (4, 1), 8)], 0);
+            Pack::new(&[gap(b"a", b"c", (3, 1), 8), gap(b"d", b"e", (3, 1), 8), gap(b"f", b"g", (4, 1), 8)], 0, 0);
         assert_eq!([b"b", b"c"].map(|key| pack.note_write(key)), [1, 2]);
         pack.horizon = Some(Timestamp(3));
         let gaps = pack.unpack().gaps;

@@ -17,6 +17,8 @@ const PACK_GAPS: usize = 64;
 const LISTED_WRITES: u64 = 64;
 /// After so many without a scan, it is forgotten.
 const WRITES_MAX: u64 = 1 << 12;
+/// A pack is idle after so many ticks of the budget.
+const IDLE_TICKS: u64 = 10;
 
 /// The packs of one tree.
 pub struct Packs {
@@ -85,7 +87,7 @@ impl Packs {
     fn store(&mut self, IndexGaps { gaps, writes, .. }: IndexGaps) {
         let length = gaps.len().div_ceil(gaps.len().div_ceil(PACK_GAPS).max(1)).max(1);
         for part in gaps.chunks(length) {
-            let (end, pack) = (part[part.len() - 1].end.clone(), Pack::new(part, writes));
+            let (end, pack) = (part[part.len() - 1].end.clone(), Pack::new(part, writes, self.charge.budget().ticks()));
             debug_assert!(self.first_within(&pack.start, &end).is_none());
             self.filter = self.filter() | bit_of(head_of(&pack.start, 0));
             self.charge.set(self.charge.bytes() + bytes_of(&end, &pack));
@@ -145,6 +147,19 @@ impl Packs {
             self.charge.set(self.charge.bytes() - if is_gone { bytes_of(end, pack) } else { 0 });
             !is_gone
         });
+    }
+
+    /// Evicts idle packs until it has freed so many bytes. Returns what it has freed.
+    pub fn evict_idle(&mut self, wanted: usize) -> usize {
+        let (now, mut freed) = (self.charge.budget().ticks(), 0);
+        let mut idle = self.packs.extract_if(.., |_, pack| pack.packed_at + IDLE_TICKS <= now);
+        while freed < wanted
+            && let Some((end, pack)) = idle.next()
+        {
+            freed += bytes_of(&end, &pack);
+        }
+        self.charge.set(self.charge.bytes() - freed);
+        freed
     }
 
     /// Evicts packs in the order of their keys, until it has no more than so many bytes; see [`Pack::chances`].

@@ -152,6 +152,7 @@ impl IndexPiles {
     fn shrink_to(&mut self, bytes_max: usize) {
         let spare = |piles: &mut Vec<Pile>| piles.retain_mut(|pile| std::mem::take(&mut pile.is_used));
         self.age += 1;
+        self.charge.budget().note_lost(self.charge.bytes().saturating_sub(bytes_max));
         while self.charge.bytes() > bytes_max {
             let fits = Cell::new(false);
             let mut evicted = self.known.extract_if(std::mem::take(&mut self.hand).., |key, piles| {

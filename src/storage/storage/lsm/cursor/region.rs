@@ -236,7 +236,7 @@ impl Region {
         self.known.absorb_margins((&[], KEY_MAX));
         self.known.gaps.shrink_to_fit();
         self.count();
-        let (mut owed, before) = (self.bytes().saturating_sub(target), self.len());
+        let mut owed = self.bytes().saturating_sub(target);
         let is_worth_packing = packs.is_some() && self.is_worth_packing();
         let is_packed = |gap: &Gap| is_worth_packing && gap.condition.is_none();
         let evicted = self.known.gaps.extract_if(.., |gap| {
@@ -245,9 +245,10 @@ impl Region {
             owed = owed.saturating_sub(if goes { gap.bytes() } else { 0 });
             goes
         });
-        let packed = Vec::from_iter(evicted.filter(is_packed));
+        let (packed, lost): (Vec<_>, Vec<_>) = evicted.partition(is_packed);
+        self.charge.budget().note_lost(lost.iter().map(Gap::bytes).sum());
         // The margin of a gap may have gone, and the scan that meets the gap again finds that anew.
-        let keeps_margins = self.len() + packed.len() == before;
+        let keeps_margins = lost.is_empty();
         for gap in &mut self.known.gaps {
             (gap.age, gap.is_met) = (gap.age.saturating_add(1), gap.is_met && keeps_margins);
         }

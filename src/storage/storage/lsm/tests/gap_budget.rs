@@ -128,6 +128,31 @@ fn only_a_scan_that_has_taken_some_steps_unpacks_gaps() {
     });
 }
 
+/// The gaps and piles of table 2 need more than half of the budget.
+#[test]
+fn idle_packs_make_room_for_what_cannot_be_packed() {
+    for (ticks, is_packable, stay) in [(0, false, true), (10, false, false), (10, true, true)] {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            lsm.engine().cleanup.gaps.budget.set_limits(SMALL_LIMIT, 128);
+            scatter(&lsm, 1, 0..3000, 4);
+            poll(&lsm, 1, 0..3000).await;
+            scatter(&lsm, 2, 0..300, 4);
+            for version in (10..14).filter(|_| !is_packable) {
+                register(&lsm, &[version], Resolution::Open);
+                (0..300).for_each(|run| write_rows(&lsm, 2, 10 * run..10 * run + 1, Some(b"taken"), version));
+            }
+            for _ in 0..4 {
+                (0..ticks).for_each(|_| lsm.engine().store.memory.tick());
+                poll(&lsm, 2, 0..300).await;
+            }
+            let packed = lsm.engine().cleanup.gaps.packed_bytes();
+            assert_eq!(packed > SMALL_LIMIT / 3, stay, "{ticks}, {is_packable}: {packed} bytes");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
 #[test]
 fn packs_go_with_a_cleanup_or_their_table() {
     for reason in ["cleanup", "drop", "none"] {
