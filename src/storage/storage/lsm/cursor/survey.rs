@@ -226,7 +226,8 @@ pub struct Survey {
     /// See [`Survey::is_at_single_key`].
     is_at_single_key: bool,
     next_gap: NextGap,
-    /// After so many steps, a short scan unpacks the gaps around its next key.
+    /// Once it has passed so many dead entries, a short scan unpacks the gaps around its next key. Those in gaps count too, so that
+    /// the later pages of a poll do not take the first one's steps again.
     unpacks_at: u64,
     /// See [`Usage::checked_gaps`].
     checked_gaps: u8,
@@ -324,15 +325,16 @@ impl Survey {
             self.end_run(progress, |last| last != key);
             self.record_early(progress.found, gaps, active);
         }
-        if progress.skipped >= self.unpacks_at {
+        if progress.dead() >= self.unpacks_at {
             self.unpack(gaps, key, progress);
         }
     }
 
-    /// From then on, each further step may mean that the scan has come to the next pack.
+    /// From then on, each further step or gap may mean that the scan has come to the next pack.
     #[inline(never)]
     fn unpack(&mut self, gaps: &Gaps, key: &[u8], progress: Progress) {
-        self.unpacks_at = if progress.is_short() && gaps.packed_bytes() > 0 { progress.skipped + 1 } else { u64::MAX };
+        self.unpacks_at =
+            if progress.is_short() && gaps.packed_bytes() > 0 { progress.dead().saturating_add(1) } else { u64::MAX };
         if progress.is_short() && gaps.unpack(key) {
             self.next_gap = NextGap::Unknown;
         }
@@ -389,7 +391,7 @@ impl Survey {
     fn look_up(&mut self, gaps: &Gaps, key: &[u8], progress: &mut Progress) -> bool {
         let run = self.runs.as_ref().filter(|_| self.is_in_run);
         match run.map_or(0, |run| progress.skipped - run.skipped_before) {
-            _ if progress.is_short() && progress.skipped >= self.unpacks_at => self.unpack(gaps, key, *progress),
+            _ if progress.is_short() && progress.dead() >= self.unpacks_at => self.unpack(gaps, key, *progress),
             _ if progress.is_short() => {}
             ..LOOKUP_ENTRIES => return false,
             ..UNPACKING_ENTRIES => {}

@@ -55,7 +55,7 @@ impl Usage {
     /// Unpacking gaps takes more time than a few steps, and most scans at random places take no more.
     #[inline]
     pub(super) fn steps_before_unpacking(self) -> u64 {
-        (2 * u64::from(self.free_steps)).max(1)
+        (u64::from(self.free_steps) * 4 / 3).max(1)
     }
 
     /// A cursor steps into the gaps that a flush may have emptied. After so many with entries it seeks past the rest, which later scans check.

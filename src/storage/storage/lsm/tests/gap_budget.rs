@@ -154,6 +154,21 @@ fn idle_packs_make_room_for_what_cannot_be_packed() {
 }
 
 #[test]
+fn only_the_first_page_of_a_scan_takes_those_steps() {
+    simulated(|env| async move {
+        let lsm = with_packs(&env).await;
+        let gaps = &lsm.engine().cleanup.gaps;
+        gaps.budget.set_limits(LIMIT, 128);
+        let (before, mut steps) = (gaps.packed_bytes(), 0);
+        for first in (0..2000).step_by(20) {
+            steps += poll(&lsm, 1, first..first + 20).await;
+        }
+        assert!(steps <= 70 && gaps.packed_bytes() < before / 10, "{steps} steps");
+        lsm.close().await.unwrap();
+    });
+}
+
+#[test]
 fn packs_go_with_a_cleanup_or_their_table() {
     for reason in ["cleanup", "drop", "none"] {
         simulated(|env| async move {
