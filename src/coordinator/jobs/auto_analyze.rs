@@ -12,7 +12,7 @@ use crate::{
         hash::HashMap,
         ids::{ShardId, TableId},
     },
-    catalog::Table,
+    catalog::{Catalog, Table},
     coordinator::{
         execution::{Execution, StatementState},
         state::{
@@ -125,7 +125,10 @@ async fn analyze_in_background(core: &Rc<Core>, table: TableId) -> Result<()> {
     let mut state = StatementState { in_background: true, ..StatementState::default() };
     let mut execution = Execution { connection: &mut connection, state: &mut state };
     let outcome = analyze(&mut execution, &[AnalyzeTable { table, columns: Vec::new() }], false).await;
-    if outcome.is_ok() {
+    // A client's ANALYZE may have overtaken this one, whose snapshot can lack most of a load.
+    let version_in = |catalog: &Catalog| Some(catalog.statistics(catalog.table(table)?)?.version);
+    let is_overtaken = connection.catalog_change().is_some_and(|it| version_in(&it.base) != version_in(&catalog));
+    if outcome.is_ok() && !is_overtaken {
         return connection.commit().await;
     }
     connection.roll_back().await;

@@ -30,6 +30,15 @@ const REPORT_AFTER_PER_CORE: Duration = Duration::from_millis(50);
 const CHANGED_ROWS: f64 = 50.0;
 /// … and this part of them.
 const CHANGED_PART: f64 = 0.1;
+/// Up to so many deletes beyond a table's known rows still mean that it is empty.
+const UNKNOWN_DELETES_MAX: f64 = 1000.0;
+
+/// The rows of a table that had so many. Inserts that are reported while ANALYZE runs count neither in its result nor after it. Many
+/// deletes beyond the known rows show that, and an estimate of no rows would make every statement scan the whole table.
+fn rows_after(before: f64, changes: Counts) -> f64 {
+    let counted = before + changes.inserted as f64 - changes.deleted as f64;
+    if counted < -UNKNOWN_DELETES_MAX { -counted } else { counted.max(0.0) }
+}
 
 /// What a core knows of writes on all cores.
 #[derive(Default)]
@@ -110,9 +119,9 @@ impl Live {
             None => return None,
         };
         let changes = self.changes(catalog, table);
-        let counted = before + changes.inserted as f64 - changes.deleted as f64;
+        let counted = rows_after(before, changes);
         // An empty table may have been filled a moment ago.
-        (counted > 0.0 || catalog.statistics(table).is_some()).then_some(counted.max(0.0))
+        (counted > 0.0 || catalog.statistics(table).is_some()).then_some(counted)
     }
 
     /// Whether a table has no statistics, or has doubled or halved since they were gathered.
@@ -156,4 +165,15 @@ pub async fn tell_now(core: &Core) -> Result<()> {
         core.shard.router().call_core(target, calls::ReportRowCounts).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_with_far_more_deletes_than_known_rows_is_not_taken_for_empty() {
+        let rows = |deleted| rows_after(240_000.0, Counts { inserted: 10_000, updated: 7, deleted });
+        assert_eq!([50_000, 250_000, 250_900, 400_000].map(rows), [200_000.0, 0.0, 0.0, 150_000.0]);
+    }
 }
