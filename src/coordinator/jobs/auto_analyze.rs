@@ -17,7 +17,7 @@ use crate::{
         execution::{Execution, StatementState},
         state::{
             access::identity::Principal,
-            activity::live::report_row_counts,
+            activity::live::{is_large_change, report_row_counts},
             connection::{Connection, Startup},
             shared::Core,
         },
@@ -114,23 +114,42 @@ fn delay_of_node(core: &Core) -> Duration {
     2 * PAUSE * before as u32
 }
 
+/// A client's ANALYZE may commit while this one runs. If the two disagree, either may have the older snapshot, so it samples once more.
 async fn analyze_in_background(core: &Rc<Core>, table: TableId) -> Result<()> {
+    for may_discard in [true, false] {
+        if analyze_once(core, table, may_discard).await? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the committed statistics of a table have changed since `before`, and differ much from those that a transaction has stored.
+fn is_contradicted(table: TableId, [before, committed, stored]: [&Catalog; 3]) -> bool {
+    let [before, committed, stored] = [before, committed, stored].map(|it| it.statistics(it.table(table)?));
+    committed.zip(stored).is_some_and(|(committed, stored)| {
+        before.is_none_or(|before| before.version != committed.version)
+            && is_large_change((stored.rows - committed.rows).abs(), committed.rows)
+    })
+}
+
+/// False if it has discarded its result.
+async fn analyze_once(core: &Rc<Core>, table: TableId, may_discard: bool) -> Result<bool> {
     let catalog = core.shard.catalog();
     let schema = catalog.table(table).and_then(|table| catalog.schema(table.schema));
     let mut databases = catalog.databases();
     let database = schema.and_then(|schema| databases.find(|database| database.id == schema.database));
-    let Some(database) = database else { return Ok(()) };
+    let Some(database) = database else { return Ok(true) };
     let startup = Startup { user: "distdb".into(), database: database.name.clone(), ..Startup::default() };
     let mut connection = Connection::open(core.clone(), &Principal::trusted(), startup)?;
     let mut state = StatementState { in_background: true, ..StatementState::default() };
     let mut execution = Execution { connection: &mut connection, state: &mut state };
     let outcome = analyze(&mut execution, &[AnalyzeTable { table, columns: Vec::new() }], false).await;
-    // A client's ANALYZE may have overtaken this one, whose snapshot can lack most of a load.
-    let version_in = |catalog: &Catalog| Some(catalog.statistics(catalog.table(table)?)?.version);
-    let is_overtaken = connection.catalog_change().is_some_and(|it| version_in(&it.base) != version_in(&catalog));
-    if outcome.is_ok() && !is_overtaken {
-        return connection.commit().await;
+    let change = connection.catalog_change().filter(|_| may_discard);
+    let is_discarded = change.is_some_and(|change| is_contradicted(table, [&catalog, &change.base, &change.current]));
+    if outcome.is_ok() && !is_discarded {
+        return connection.commit().await.map(|()| true);
     }
     connection.roll_back().await;
-    outcome
+    outcome.map(|()| false)
 }

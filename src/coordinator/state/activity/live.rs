@@ -40,6 +40,11 @@ fn rows_after(before: f64, changes: Counts) -> f64 {
     if counted < -UNKNOWN_DELETES_MAX { -counted } else { counted.max(0.0) }
 }
 
+/// Whether statistics that found so many rows are outdated once so many have changed.
+pub fn is_large_change(changed: f64, rows: f64) -> bool {
+    changed >= CHANGED_ROWS + CHANGED_PART * rows
+}
+
 /// What a core knows of writes on all cores.
 #[derive(Default)]
 pub struct Live {
@@ -134,7 +139,7 @@ impl Live {
     pub fn is_due(&self, catalog: &Catalog, table: &Table) -> bool {
         let changed = self.changes(catalog, table).all() as f64;
         let rows = catalog.statistics(table).map_or(0.0, |found| found.rows);
-        changed >= CHANGED_ROWS + CHANGED_PART * rows
+        is_large_change(changed, rows)
     }
 }
 
