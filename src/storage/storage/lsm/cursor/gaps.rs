@@ -134,14 +134,16 @@ impl Gaps {
     pub(super) fn shrink_to(&self, level: usize, is_needed: impl Fn() -> bool) {
         let share_of = |holder: Holder| if is_needed() { holder.share(level) } else { usize::MAX };
         self.piles.shrink_to(share_of);
-        let mut packs = self.packs.borrow_mut();
-        for (number, layer) in self.layers.borrow_mut().all().enumerate() {
-            // The shared layer comes first. The others have only copies of its plain gaps.
+        let shrink = |layer: &mut Layer, mut packs: Option<&mut Packs>| {
             layer.indexes.retain(|_, regions| {
-                regions.shrink_to(share_of(regions.holder()), &self.eviction, (number == 0).then_some(&mut *packs));
+                regions.shrink_to(share_of(regions.holder()), &self.eviction, packs.as_deref_mut());
                 !regions.is_empty()
             });
-        }
+        };
+        let mut layers = self.layers.borrow_mut();
+        shrink(&mut layers.shared, Some(&mut self.packs.borrow_mut()));
+        // Their plain gaps are only copies, so they are not packed.
+        layers.of_transactions().for_each(|layer| shrink(layer, None));
     }
 
     /// The memory of its packs.
@@ -282,15 +284,17 @@ impl Gaps {
     /// behind a gap cannot notice that, and would ask for the cleanup again and again.
     pub fn note_cleanup(&self, ranges: &[(Vec<u8>, Vec<u8>)], horizon_of: impl Fn(&[u8]) -> Timestamp) {
         let overlaps = |start: &[u8], end: &[u8]| ranges.iter().any(|(first, last)| **first < *end && *start < **last);
-        let is_emptied = |gap: &Gap| {
-            ranges.iter().any(|(first, last)| *first <= gap.start && gap.end <= *last)
-                && gap.condition.is_none()
-                && gap.since.snapshot <= horizon_of(&head_of(&gap.start, 0).to_be_bytes())
+        let is_emptied = |gap: &Gap, horizon: Timestamp| {
+            gap.condition.is_none()
+                && gap.since.snapshot <= horizon
+                && ranges.iter().any(|(first, last)| *first <= gap.start && gap.end <= *last)
         };
-        self.packs.borrow_mut().forget(overlaps, is_emptied);
-        self.change_all(|_, region| {
+        let horizon_at = |key: &[u8]| horizon_of(&head_of(key, 0).to_be_bytes());
+        self.packs.borrow_mut().forget(overlaps, |gap| is_emptied(gap, horizon_at(&gap.start)));
+        self.change_all(|name, region| {
             if region.span().is_some_and(|(start, end)| overlaps(start, end)) {
-                let emptied = region.known.gaps.iter_mut().filter(|gap| is_emptied(gap));
+                let horizon = horizon_of(&name.to_be_bytes());
+                let emptied = region.known.gaps.iter_mut().filter(|gap| is_emptied(gap, horizon));
                 emptied.for_each(|gap| (gap.entries, gap.is_met) = (0, false));
             }
         });

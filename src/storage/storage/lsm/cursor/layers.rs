@@ -105,6 +105,11 @@ impl Layers {
         std::iter::once(&mut self.shared).chain(self.own.iter_mut().map(|(_, layer)| layer))
     }
 
+    /// All but the shared one.
+    pub fn of_transactions(&mut self) -> impl Iterator<Item = &mut Layer> {
+        self.own.iter_mut().map(|(_, layer)| layer)
+    }
+
     /// The region of an index in which a scan from this bound begins, for a reader with this owner.
     #[inline]
     pub fn of_reader(
