@@ -24,6 +24,7 @@ use crate::{
     },
     env::TaskClass,
     error::Result,
+    kv::CatalogLocks,
     sql::utility::AnalyzeTable,
 };
 use std::{
@@ -56,7 +57,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 /// The rest after a routine refresh, as a multiple of its duration. It is at most [`PAUSE`].
 const REST_FACTOR: u32 = 30;
 
-/// Analyzes tables that have changed much. `unknown` have never been analyzed.
+/// Analyzes tables that have changed much. `unknown` have never been analyzed, or their last attempt has failed.
 async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
     let mut analyzed: HashMap<TableId, Duration> = HashMap::default();
     let mut due_since: HashMap<(TableId, Option<u64>), Duration> = HashMap::default();
@@ -76,7 +77,7 @@ async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
             analyzed.get(table).is_some_and(|at| now < *at + PAUSE)
                 || !unknown.contains(table) && due_since.get(&key(*table)).is_some_and(|at| now < *at + delay)
         };
-        let (later, mut ready): (Vec<TableId>, Vec<TableId>) = due.into_iter().partition(pauses);
+        let (mut later, mut ready): (Vec<TableId>, Vec<TableId>) = due.into_iter().partition(pauses);
         // Those that have waited longest go first, so that none starves.
         ready.sort_by_key(|table| analyzed.get(table).copied());
         let is_routine = |id: TableId| catalog.table(id).is_some_and(|it| !live.is_unlike_statistics(&catalog, it));
@@ -90,14 +91,17 @@ async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
             }
             unknown.retain(|other| *other != table);
             analyzed.insert(table, began);
-            if let Err(error) = analyze_in_background(&here, table).await {
-                tracing::debug!(%error, %table, "a table was not analyzed; it will be tried again");
+            if !analyze_in_background(&here, table).await {
+                // A client's ANALYZE may have reset the counts that made it due.
+                unknown.push(table);
+                later.push(table);
             }
             if is_routine {
                 rested_at = env.now() + (env.now().saturating_sub(began) * REST_FACTOR).min(PAUSE);
             }
         }
         analyzed.retain(|table, _| catalog.table(*table).is_some());
+        unknown.retain(|table| catalog.table(*table).is_some());
         drop(here);
         match later.is_empty() {
             _ if is_resting => _ = env.timeout(rested_at.saturating_sub(env.now()), reported).await,
@@ -115,26 +119,30 @@ fn delay_of_node(core: &Core) -> Duration {
 }
 
 /// A client's ANALYZE may commit while this one runs. If the two disagree, either may have the older snapshot, so it samples once more.
-async fn analyze_in_background(core: &Rc<Core>, table: TableId) -> Result<()> {
-    for may_discard in [true, false] {
-        if analyze_once(core, table, may_discard).await? {
-            break;
-        }
-    }
-    Ok(())
+/// False if it has stored no statistics.
+async fn analyze_in_background(core: &Rc<Core>, table: TableId) -> bool {
+    let outcome = match analyze_once(core, table).await {
+        Ok(false) => analyze_once(core, table).await,
+        outcome => outcome,
+    };
+    outcome.unwrap_or_else(|error| {
+        tracing::debug!(%error, %table, "a table was not analyzed; it will be tried again");
+        false
+    })
 }
 
 /// Whether the committed statistics of a table have changed since `before`, and differ much from those that a transaction has stored.
 fn is_contradicted(table: TableId, [before, committed, stored]: [&Catalog; 3]) -> bool {
     let [before, committed, stored] = [before, committed, stored].map(|it| it.statistics(it.table(table)?));
     committed.zip(stored).is_some_and(|(committed, stored)| {
-        before.is_none_or(|before| before.version != committed.version)
+        // Concurrent transactions give their statistics the same version.
+        before.is_none_or(|it| (it.version, it.gathered_micros) != (committed.version, committed.gathered_micros))
             && is_large_change((stored.rows - committed.rows).abs(), committed.rows)
     })
 }
 
 /// False if it has discarded its result.
-async fn analyze_once(core: &Rc<Core>, table: TableId, may_discard: bool) -> Result<bool> {
+async fn analyze_once(core: &Rc<Core>, table: TableId) -> Result<bool> {
     let catalog = core.shard.catalog();
     let schema = catalog.table(table).and_then(|table| catalog.schema(table.schema));
     let mut databases = catalog.databases();
@@ -144,8 +152,13 @@ async fn analyze_once(core: &Rc<Core>, table: TableId, may_discard: bool) -> Res
     let mut connection = Connection::open(core.clone(), &Principal::trusted(), startup)?;
     let mut state = StatementState { in_background: true, ..StatementState::default() };
     let mut execution = Execution { connection: &mut connection, state: &mut state };
-    let outcome = analyze(&mut execution, &[AnalyzeTable { table, columns: Vec::new() }], false).await;
-    let change = connection.catalog_change().filter(|_| may_discard);
+    let mut outcome = analyze(&mut execution, &[AnalyzeTable { table, columns: Vec::new() }], false).await;
+    if outcome.is_ok() && connection.catalog_change().is_some() {
+        // The commit lock keeps other statistics from committing between the comparison and this commit.
+        let cancel = connection.cancel.clone();
+        outcome = CatalogLocks(&mut connection.open_transaction().kv).before_commit(None, cancel.requested()).await;
+    }
+    let change = connection.catalog_change();
     let is_discarded = change.is_some_and(|change| is_contradicted(table, [&catalog, &change.base, &change.current]));
     if outcome.is_ok() && !is_discarded {
         return connection.commit().await.map(|()| true);

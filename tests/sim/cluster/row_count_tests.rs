@@ -6,6 +6,8 @@ use super::{
     load_tests::copy,
     statement_tests::ask,
 };
+use distdb::kv::Transaction;
+use futures_lite::future::{pending, zip};
 
 /// Each with the node that reads. The first one writes.
 const SHAPES: [(Shape, usize); 2] = [(Shape::Single { cores: 2 }, 0), (Shape::Cluster { nodes: 3, cores: 1 }, 2)];
@@ -94,6 +96,60 @@ fn a_cluster_counts_multi_leader_loads_and_leaves_small_tables_alone() {
         assert_eq!(expected_rows(&meter, 2, "small").await, guess);
         assert_eq!(number(&meter, 2, "SELECT reltuples FROM pg_class WHERE relname = 'spread'").await, 1500);
     });
+}
+
+/// Loads 11,500 rows and makes the commits of these ANALYZEs wait in this order: a client's, the automatic one, and a second client's.
+/// Each client has added rows that the others do not see: the first 500, the second `later_rows`.
+async fn race_with_automatic_analyze(meter: &Meter, node: usize, later_rows: Option<i32>) {
+    let (door, first, second) = (meter.door(0, 0), &mut meter.session(node, 0), &mut meter.session(node, 0));
+    let analyze = |first, last| format!("BEGIN; {}; ANALYZE raced", load("raced", first, last));
+    run(meter, 0, "CREATE TABLE raced (id int PRIMARY KEY, body text)").await;
+    ask(first, &analyze(1, 500)).await.unwrap();
+    // Those rows may have started an automatic ANALYZE, and the next one waits for a minute.
+    pass(&door.env, 90).await;
+    let mut holder = Transaction::begin(door.coordinator.shard().kv());
+    holder.lock_catalog(None, pending()).await.unwrap();
+    let others = async {
+        pass(&door.env, 1).await;
+        run(meter, 0, &load("raced", 501, 12_000)).await;
+        pass(&door.env, 12).await;
+        if let Some(rows) = later_rows {
+            ask(second, &analyze(12_001, 12_000 + rows)).await.unwrap();
+        }
+        let release = async {
+            pass(&door.env, 6).await;
+            holder.rollback().await;
+        };
+        zip(ask(second, "COMMIT"), release).await.0.unwrap();
+    };
+    zip(ask(first, "COMMIT"), others).await.0.unwrap();
+    pass(&door.env, 2).await;
+}
+
+const RACED_ROWS: &str = "SELECT reltuples FROM pg_class WHERE relname = 'raced'";
+
+#[test]
+fn an_automatic_analyze_samples_again_if_a_client_commits_other_statistics_first() {
+    for (shape, node) in SHAPES {
+        with_meter(shape, move |meter| async move {
+            race_with_automatic_analyze(&meter, node, None).await;
+            assert_eq!(number(&meter, node, RACED_ROWS).await, 12_000, "{shape:?}");
+        });
+    }
+}
+
+#[test]
+fn a_table_stays_due_if_clients_contradict_both_samples() {
+    for (shape, node) in SHAPES {
+        with_meter(shape, move |meter| async move {
+            race_with_automatic_analyze(&meter, node, Some(3000)).await;
+            // On one node the second sample already sees the second client's commit. In a cluster it finds 12,000 rows.
+            let expected = if matches!(shape, Shape::Single { .. }) { 15_000 } else { 14_500 };
+            assert_eq!(number(&meter, node, RACED_ROWS).await, expected, "{shape:?}");
+            pass(&meter.door(0, 0).env, 90).await;
+            assert_eq!(number(&meter, node, RACED_ROWS).await, 15_000, "{shape:?}");
+        });
+    }
 }
 
 #[test]
