@@ -9,7 +9,7 @@
 use super::analyze::analyze;
 use crate::{
     base::{
-        hash::HashMap,
+        hash::{HashMap, HashSet},
         ids::{ShardId, TableId},
     },
     catalog::{Catalog, Table},
@@ -56,56 +56,84 @@ pub fn start_auto_analyze(core: &Rc<Core>) {
 const PAUSE: Duration = Duration::from_secs(60);
 /// The rest after a routine refresh, as a multiple of its duration. It is at most [`PAUSE`].
 const REST_FACTOR: u32 = 30;
+/// The longest pause before a retry.
+const RETRY_PAUSE_MAX: Duration = Duration::from_mins(32);
 
-/// Analyzes tables that have changed much. `unknown` have never been analyzed, or their last attempt has failed.
-async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
+/// The tables whose last attempt has stored no statistics. They are tried again whatever their counts say, because a client's ANALYZE
+/// may have reset those. An attempt can take ten seconds to fail, so the pause doubles.
+#[derive(Default)]
+struct Retries(HashMap<TableId, Retry>);
+
+struct Retry {
+    failed_at: Duration,
+    pause: Duration,
+}
+
+impl Retries {
+    fn note_failure(&mut self, table: TableId, now: Duration) {
+        let pause = self.0.get(&table).map_or(PAUSE, |last| (2 * last.pause).min(RETRY_PAUSE_MAX));
+        self.0.insert(table, Retry { failed_at: now, pause });
+    }
+
+    fn is_due(&self, table: TableId, now: Duration) -> bool {
+        self.0.get(&table).is_some_and(|last| now >= last.failed_at + last.pause)
+    }
+}
+
+/// Analyzes tables that have changed much. `unknown` have never been analyzed.
+async fn keep_statistics(core: Weak<Core>, mut unknown: HashSet<TableId>) {
     let mut analyzed: HashMap<TableId, Duration> = HashMap::default();
     let mut due_since: HashMap<(TableId, Option<u64>), Duration> = HashMap::default();
-    let mut rested_at = Duration::ZERO;
+    let (mut rested_at, mut retries) = (Duration::ZERO, Retries::default());
     loop {
         let Some(here) = core.upgrade().filter(|core| !core.stopping.get()) else { return };
         let (env, live) = (here.shard.env().clone(), here.live.clone());
         let reported = live.reported.wait();
         let catalog = here.shard.catalog();
         let now = env.now();
-        let is_due = |table: &&Arc<Table>| unknown.contains(&table.id) || live.is_due(&catalog, table);
+        let is_pending = |table: TableId| unknown.contains(&table) || retries.is_due(table, now);
+        let is_due = |table: &&Arc<Table>| is_pending(table.id) || live.is_due(&catalog, table);
         let due: Vec<TableId> = catalog.user_tables().filter(is_due).map(|table| table.id).collect();
         let key = |id: TableId| (id, catalog.table(id).and_then(|it| catalog.statistics(it)).map(|it| it.version));
         due_since = due.iter().map(|id| (key(*id), due_since.get(&key(*id)).copied().unwrap_or(now))).collect();
         let delay = delay_of_node(&here);
         let pauses = |table: &TableId| {
             analyzed.get(table).is_some_and(|at| now < *at + PAUSE)
-                || !unknown.contains(table) && due_since.get(&key(*table)).is_some_and(|at| now < *at + delay)
+                || !is_pending(*table) && due_since.get(&key(*table)).is_some_and(|at| now < *at + delay)
         };
-        let (mut later, mut ready): (Vec<TableId>, Vec<TableId>) = due.into_iter().partition(pauses);
-        // Those that have waited longest go first, so that none starves.
-        ready.sort_by_key(|table| analyzed.get(table).copied());
+        let (later, mut ready): (Vec<TableId>, Vec<TableId>) = due.into_iter().partition(pauses);
+        // Those that have waited longest go first, so that none starves. Retries go last.
+        ready.sort_by_key(|table| (retries.0.contains_key(table), analyzed.get(table).copied()));
         let is_routine = |id: TableId| catalog.table(id).is_some_and(|it| !live.is_unlike_statistics(&catalog, it));
         let ready = Vec::from_iter(ready.into_iter().map(|table| (table, is_routine(table))));
-        let mut is_resting = false;
+        let (mut is_resting, mut has_failed) = (false, false);
         for (table, is_routine) in ready {
             let began = env.now();
             if is_routine && (is_resting || began < rested_at) {
                 is_resting = true;
                 continue;
             }
-            unknown.retain(|other| *other != table);
+            unknown.remove(&table);
             analyzed.insert(table, began);
-            if !analyze_in_background(&here, table).await {
-                // A client's ANALYZE may have reset the counts that made it due.
-                unknown.push(table);
-                later.push(table);
-            }
+            has_failed = !analyze_in_background(&here, table).await;
             if is_routine {
                 rested_at = env.now() + (env.now().saturating_sub(began) * REST_FACTOR).min(PAUSE);
             }
+            if has_failed {
+                // Tables that have become due meanwhile must not wait for all other failures.
+                retries.note_failure(table, env.now());
+                break;
+            }
+            retries.0.remove(&table);
         }
         analyzed.retain(|table, _| catalog.table(*table).is_some());
-        unknown.retain(|table| catalog.table(*table).is_some());
+        retries.0.retain(|table, _| catalog.table(*table).is_some());
         drop(here);
         match later.is_empty() {
+            _ if has_failed => env.yield_if_needed().await,
             _ if is_resting => _ = env.timeout(rested_at.saturating_sub(env.now()), reported).await,
-            true => reported.await,
+            true if retries.0.is_empty() => reported.await,
+            true => _ = env.timeout(PAUSE / 4, reported).await,
             false => env.sleep(PAUSE / 4).await,
         }
     }
@@ -165,4 +193,20 @@ async fn analyze_once(core: &Rc<Core>, table: TableId) -> Result<bool> {
     }
     connection.roll_back().await;
     outcome.map(|()| false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_before_a_retry_doubles_up_to_a_limit() {
+        let (mut retries, table, mut now) = (Retries::default(), TableId(7), Duration::ZERO);
+        for minutes in [1, 2, 4, 8, 16, 32, 32] {
+            retries.note_failure(table, now);
+            now += Duration::from_mins(minutes);
+            assert!(retries.is_due(table, now) && !retries.is_due(table, now - Duration::from_secs(1)), "{minutes}");
+        }
+        assert!(!retries.is_due(TableId(8), now));
+    }
 }
