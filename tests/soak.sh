@@ -29,8 +29,8 @@ shortcuts() {
 scenarios() {
   local seed=$1 until=$((SECONDS + $2)) tests=("${@:3}")
   while ((SECONDS < until)); do
-    if ! DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --quiet --workspace --profile checked --lib -- "${tests[@]}"; then
-      echo "Again: DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --workspace --profile checked --lib -- ${tests[*]}"
+    if ! DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --quiet --workspace --profile checked --lib -- --include-ignored "${tests[@]}"; then
+      echo "Again: DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --workspace --profile checked --lib -- --include-ignored ${tests[*]}"
       return 1
     fi
     seed=$((seed + 8))
@@ -95,9 +95,9 @@ changes() (
 
 # The node tests that use files, sockets and timers in ways of their own, on the portable back end.
 without_io_uring() {
-  tests/seccomp.py cargo test --workspace --profile checked --test node -- backup:: certificates:: cluster:: driver:: faults:: \
-    full_disk:: http:: io_backend:: kill:: large_queries:: library:: library_calls:: loads:: pipelines:: protocol:: start:: \
-    storage:: unread::
+  tests/seccomp.py cargo test --workspace --profile checked --test node -- --include-ignored backup:: certificates:: cluster:: \
+    driver:: faults:: full_disk:: http:: io_backend:: kill:: large_queries:: library:: library_calls:: loads:: pipelines:: \
+    protocol:: start:: storage:: unread::
 }
 
 case "${1:-30}" in
@@ -125,10 +125,10 @@ case "${1:-30}" in
     DISTDB_RECOVER_FIRST=$now DISTDB_RECOVER_SEEDS=$minutes DISTDB_RECOVER_POINTS=$((minutes * 30)) \
       cargo test --workspace --profile checked --lib -- recover_tests || status=1
     DISTDB_REBUILD_FIRST=$now DISTDB_REBUILD_SEEDS=$minutes DISTDB_BACKUP_SEEDS=$minutes \
-      cargo test --workspace --profile checked --lib -- rebuild_tests table_restore_tests || status=1
+      cargo test --workspace --profile checked --lib -- --include-ignored rebuild_tests table_restore_tests || status=1
     # Up to 100 nodes and 64 cores. These take a fixed time.
     DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests spread_tests hop_budget_tests || status=1
-    cargo test --workspace --profile checked --no-fail-fast -- $(grep -v '^#' tests/long.txt) || status=1
+    cargo test --workspace --profile checked --no-fail-fast --lib --test '*' -- --ignored || status=1
     without_io_uring || status=1
     applications || status=1
     scalable $((now * 10000)) "$minutes" || status=1

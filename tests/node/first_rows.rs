@@ -247,6 +247,7 @@ fn on_one_node() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn on_a_cluster() {
     let plan = Plan::new();
     check(&start_all(&plan));

@@ -175,6 +175,7 @@ fn a_node_at_its_reserve_is_ready_and_builds_no_index() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn truncate_and_drop_free_the_disk_of_a_cluster() {
     let plan = Plan::new();
     let Some(disk) = Disk::mount(plan.folder.path()) else { return eprintln!("{NO_DISK}") };
@@ -186,6 +187,7 @@ fn truncate_and_drop_free_the_disk_of_a_cluster() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn a_full_disk_stops_writes_until_there_is_room_and_loses_nothing() {
     let folder = Folder::new();
     let Some(disk) = Disk::mount(folder.path()) else {

@@ -23,7 +23,8 @@ fn is_alone(name: &str) -> bool {
         return true;
     }
     let mut child = Command::new(std::env::current_exe().unwrap());
-    let output = child.args(["--exact", &format!("leaks::{name}"), "--nocapture"]).env(IS_CHILD, "1").output().unwrap();
+    child.args(["--exact", &format!("leaks::{name}"), "--include-ignored", "--nocapture"]);
+    let output = child.env(IS_CHILD, "1").output().unwrap();
     let (said, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success() && said.contains("1 passed"), "{said}{errors}");
     false
@@ -47,6 +48,7 @@ fn await_release(before: &[String]) {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn opening_and_closing_a_client_a_thousand_times() {
     if !is_alone("opening_and_closing_a_client_a_thousand_times") {
         return;

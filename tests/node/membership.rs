@@ -66,6 +66,7 @@ pub fn is_at_rest(health: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn nodes_come_and_go_under_load() {
     let plan = Plan::new();
     cert(&["node", "--node-id", "node3", "--host", "127.0.0.1"], &plan.folder.path().join("certs"));
@@ -149,6 +150,7 @@ fn nodes_come_and_go_under_load() {
 /// Nobody tells the cluster that a node is dead: after a while its copies are made anew. When it comes back it has none, and
 /// gets its share like a new one.
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn the_copies_of_a_dead_node_are_made_anew() {
     let plan = Plan { flags: &["--replace-after", "5"], ..Plan::new() };
     for name in ["node3", "node4"] {

@@ -214,6 +214,7 @@ fn partitions_are_split_by_size() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn a_ring_gives_a_joining_node_its_share() {
     let plan = Plan::new();
     cert(&["node", "--node-id", "node3", "--host", "127.0.0.1"], &plan.certs());

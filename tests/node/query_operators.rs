@@ -127,6 +127,7 @@ fn changed_rows_are_spilled(client: &mut Client) {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn operators_of_the_coordinator() {
     let folder = Folder::new();
     let node = folder.start();

@@ -115,6 +115,7 @@ fn they_agree_with_operators_on_two_cores() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn they_agree_with_operators_in_a_cluster() {
     let plan = Plan::new();
     compare(&start_all(&plan)[0], &LAYOUTS[1..]);

@@ -422,6 +422,7 @@ fn statements_on_one_node_lock_their_rows() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn statements_on_several_nodes_lock_their_rows() {
     let plan = Plan::new();
     // A new cluster still moves its leaders, which fails the transactions that hold table locks.

@@ -226,6 +226,7 @@ fn the_number_of_processors_alone_does_not_change_the_cores() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn a_member_goes_from_two_cores_to_three_and_to_one() {
     let mut plan = Plan::new();
     plan.ports[2] = free_ports(3);

@@ -268,6 +268,7 @@ fn schema_changes_lock_objects_on_one_node() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn schema_changes_lock_objects_in_a_cluster() {
     let plan = Plan::new();
     let nodes = start_all(&plan);

@@ -117,6 +117,7 @@ fn on_one_node() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn on_one_node_without_shortcuts() {
     let folder = Folder::new();
     let failures = failures(&[folder.start_with(&["--memory", "512MiB"]).unwrap()], &files(), "off");
@@ -124,6 +125,7 @@ fn on_one_node_without_shortcuts() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn on_a_cluster() {
     let plan = Plan { flags: &["--memory", "512MiB"], ..Plan::new() };
     let starting: Vec<_> = (0..NODES).map(|number| plan.start(number)).collect();
@@ -146,12 +148,14 @@ fn run_with_tiny_splits(nodes: &[Node]) {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn scalable_on_one_node() {
     let folder = Folder::new();
     run_with_tiny_splits(&[folder.start_with(SCALABLE).unwrap()]);
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn scalable_on_a_cluster() {
     let plan = Plan { flags: SCALABLE, ..Plan::new() };
     let starting: Vec<_> = (0..NODES).map(|number| plan.start(number)).collect();

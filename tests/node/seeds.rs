@@ -109,6 +109,7 @@ fn check_hot_spots(cluster: &NodeCluster, api: &mut Api) {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn a_cluster_with_version_vectors_and_a_star_topology() {
     let options = ClusterOptions {
         consistency_mode: Some(Conflict::Vector),
@@ -135,6 +136,7 @@ fn a_cluster_with_version_vectors_and_a_star_topology() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn a_new_node_takes_its_share_of_a_ring() {
     let options = ClusterOptions { replication_factor: Some(1), partitions_per_node: Some(64), ..nodes(2) };
     let mut cluster = NodeCluster::temporary(options).unwrap();
@@ -148,6 +150,7 @@ fn a_new_node_takes_its_share_of_a_ring() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn a_range_cluster_is_split_merged_grown_and_resumed() {
     let folder = Folder::new();
     let options = ClusterOptions {

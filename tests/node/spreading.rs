@@ -16,6 +16,7 @@ const TABLES: [(&str, &str); 4] = [
 ];
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn no_core_serves_much_more_than_its_share_after_growth_to_five_nodes() {
     let plan = Plan::new();
     // Further nodes join the second node of a plan.

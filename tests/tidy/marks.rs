@@ -8,6 +8,8 @@ use crate::{
 /// Words that mark unfinished work, also in comments. Split, so that a search for them does not stop here.
 const UNFINISHED: &[&str] = &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X")];
 const UNFINISHED_MACROS: &[&str] = &["todo!", "unimplemented!", "dbg!"];
+/// Marks a test that takes minutes, or repeats a shorter test in another setting.
+const LONG_TEST: &str = r#"#[ignore = "long: tests/soak.sh runs it"]"#;
 
 pub fn check(source: &Source) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -29,8 +31,8 @@ pub fn check(source: &Source) -> Vec<Finding> {
     for named in named(&source.live).iter().filter(|named| named.imported && is_wildcard(&named.path)) {
         findings.push(source.finding(named.offset, "wildcard", format!("`use {}`: name what you use", named.path)));
     }
-    for (at, _) in source.code.match_indices("#[ignore") {
-        let message = "no ignored tests: assert what happens today and say why";
+    for (at, _) in source.code.match_indices("#[ignore").filter(|(at, _)| !source.text[*at..].starts_with(LONG_TEST)) {
+        let message = format!("a test is ignored only for its length, with `{LONG_TEST}`: assert what happens today");
         findings.push(source.finding(at, "ignored", message));
     }
     if !source.is_test() && !source.text.starts_with("//!") && !source.text.starts_with("#![doc") {
@@ -58,5 +60,7 @@ fn canaries() {
     assert_eq!(rules("src/base/a.rs", "//! A.\nuse super::{b::*, c};"), ["wildcard"]);
     assert_eq!(rules("src/base/a.rs", "//! A.\n#[cfg(test)]\nmod tests { use super::*; }"), [""; 0]);
     assert_eq!(rules("src/base/a.rs", "//! A.\n#[test]\n#[ignore]\nfn a() {}"), ["ignored"]);
+    assert_eq!(rules("tests/a.rs", "#[test]\n#[ignore = \"flaky\"]\nfn a() {}"), ["ignored"]);
+    assert_eq!(rules("tests/a.rs", &format!("#[test]\n{LONG_TEST}\nfn a() {{}}")), [""; 0]);
     assert_eq!(rules("src/base/a.rs", "use std::fmt;"), ["opening"]);
 }

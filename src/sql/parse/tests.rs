@@ -157,6 +157,7 @@ fn brackets_do_not_double_the_time() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn every_keyword_many_times() {
     on_small_stack(|| {
         for keyword in ALL_KEYWORDS {

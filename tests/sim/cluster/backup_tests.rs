@@ -188,6 +188,7 @@ fn failed_checks(seed: u64, backup: &Backup, nodes: u32, faults: u64) -> Vec<&'s
 
 /// `DISTDB_BACKUP_SEEDS=N` runs more.
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn a_bank_restored_from_a_backup_under_faults_has_its_total() {
     let seeds = std::env::var("DISTDB_BACKUP_SEEDS").map_or(3, |seeds| seeds.parse().expect("a number"));
     let mut interrupted = 0;

@@ -102,6 +102,7 @@ fn a_write_that_is_stamped_without_its_quorum_loses() {
 
 /// The soak's plans as they are. To save time, those without multi-leader tables or with a long partition are skipped.
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_writes_that_are_stamped_without_their_quorum() {
     let is_tried = |plan: &Plan| plan.multi_clients > 0 && plan.long_partition.is_none();
     found_unaided(is_tried, STAMPS_ALONE, &["a later write has lost"]);

@@ -297,6 +297,7 @@ fn indexes_agree_with_their_table_under_faults_and_while_a_node_grows() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn an_entry_that_is_written_to_a_leaving_partition_is_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::WritesAnywhere);
     found(|seed| Plan { adjust, kinds: &[Fault::DiskSlow], ..labels(seed) }, &["by index and by table", "labels_"]);

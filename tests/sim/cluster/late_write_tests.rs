@@ -412,18 +412,21 @@ fn is_cut_off_for_long(plan: &Plan) -> bool {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_a_discarded_replica() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::DiscardsEvictedReplicas);
     found_unaided(is_cut_off_for_long, adjust, &["of late_kept is neither there nor listed"]);
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_a_forgotten_storage() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsRetiredStorages);
     found_unaided(is_cut_off_for_long, adjust, &["is neither there nor listed"]);
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_a_forgotten_storage_of_a_leader_table() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsRetiredStorages);
     // Without the system tablet there is neither a failover nor a schema change.

@@ -302,6 +302,7 @@ fn every_acknowledged_row_is_kept_or_listed() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn what_a_control_leaves_out_is_missed() {
     for (omit, expected) in [
         (Omit::SyncFollowers, "synchronous has lost"),

@@ -212,6 +212,7 @@ fn rows_stay_whole_under_faults() {
 
 /// With all kinds of faults, while tablets and partitions are split, merged and moved.
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn long_values_outlast_faults_and_moves() {
     for seed in seeds(1..5) {
         let plan = Plan { adjust: adjustments()[seed as usize / 2 % 2].1, ..with_faults(seed) };

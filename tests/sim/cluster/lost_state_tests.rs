@@ -100,6 +100,7 @@ fn a_statement_fails_after_a_move_has_left_earlier_writes_behind() {
 
 /// The plans are those of the soak, with nothing chosen for this fault.
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_a_tablet_that_trusts_its_memory() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::TrustsMemory);
     super::tests::found_unaided(|_| true, adjust, &["committed in part", "misses its own entries", "do not add up"]);

@@ -446,6 +446,7 @@ fn rules_and_losers_hold_under_faults() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_forgotten_writes() {
     let is_found = |seed: u64| {
         let (violations, _) = run_under_faults(Plan { adjust: FORGETS, ..with_faults(seed) });

@@ -168,6 +168,7 @@ fn long_work_outlasts_a_switch_on_one_node() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn long_work_outlasts_a_switch_in_a_cluster() {
     for change in [SPLIT].into_iter().chain(CONVERSIONS) {
         assert_eq!(failing_cases(CLUSTER, change, |_| {}), [0; 0], "{change}");
@@ -391,6 +392,7 @@ fn a_node_is_removed_while_a_transaction_holds_up_the_moves_of_a_ring() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_hold_with_scalable_defaults() {
     for plan in seeds(1000..1010).map(|seed| Plan::of(Plan::SMALL_FROM + seed)).filter(|plan| plan.is_scalable) {
         let outcome = super::run(&plan);

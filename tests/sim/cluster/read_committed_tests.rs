@@ -198,6 +198,7 @@ fn read_committed_transactions_are_current_and_whole_under_faults() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn a_read_at_the_nodes_own_clock_is_caught() {
     let run = |seed: u64, adjust: Adjust| violations(Plan { nodes: 5, faults: 0, adjust, ..small(seed) }, 5);
     let control: Adjust = |options| options.transactions.broken = Some(Broken::OldSnapshot);

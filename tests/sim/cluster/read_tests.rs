@@ -324,6 +324,7 @@ fn they_hold_with_several_cores_and_leases() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn they_hold_while_the_oracle_polls_the_clocks() {
     for seed in seeds(4..5) {
         check_all(Plan { adjust: |options| options.transactions.broken = Some(Broken::SparesEpochs), ..plan(seed) });

@@ -20,6 +20,7 @@ fn serializable_transactions_show_no_write_skew() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn write_skew_and_phantoms_without_validation_are_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::SkipsReadValidation);
     for anomaly in ["write skew", "a phantom"] {

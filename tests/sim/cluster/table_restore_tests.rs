@@ -150,6 +150,7 @@ fn problems(seed: u64, faults: u64, loses_batch: bool) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn tables_restored_under_faults_appear_whole_or_not_at_all() {
     for seed in 0..std::env::var("DISTDB_BACKUP_SEEDS").map_or(2, |seeds| seeds.parse().expect("a number")) {
         assert_eq!(problems(seed, 5, false), Vec::<String>::new(), "seed {seed}");

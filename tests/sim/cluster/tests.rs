@@ -185,6 +185,7 @@ fn who_acknowledges_before_a_majority_has_synced_is_caught() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn who_reads_from_a_deposed_leader_is_caught() {
     let adjust: Adjust = |options| {
         adjust_raft(options, |raft| {

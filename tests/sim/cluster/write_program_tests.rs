@@ -173,6 +173,7 @@ fn a_reply_about_a_version_that_is_not_durable_is_caught() {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_a_reply_about_a_version_that_is_not_durable() {
     found_unaided(|plan| plan.counter_clients > 0, REPLIES_EARLY, &["a counter has gone back"]);
 }

@@ -103,6 +103,7 @@ async fn lose_each_zone(scenario: &Scenario) -> Option<()> {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn any_zone_is_lost_under_faults_and_no_write() {
     for seed in seeds(1..3) {
         let tables = [Tables::Range, Tables::Default, Tables::Ring][seed as usize % 3];

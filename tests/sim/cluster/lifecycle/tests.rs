@@ -149,22 +149,26 @@ fn assert_found(adjust: Adjust, expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_history_that_is_collected_early() {
     assert_found(|options| options.transactions.broken = Some(Broken::CollectsHistory), &["is refused for"]);
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_history_that_keeps_a_node_from_stopping() {
     assert_found(|options| options.transactions.broken = Some(Broken::NeedsUnusedTablets), &["is not safe to stop"]);
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_a_switch_without_the_last_changes() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::SkipsLastChanges);
     assert_found(adjust, &["lacks item", "must not have item"]);
 }
 
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn random_runs_find_a_job_that_never_ends() {
     let adjust: Adjust = |options| {
         if let Some(replication) = &mut options.replication {

@@ -51,6 +51,7 @@ fn polls_take_few_steps_however_many_queues_share_a_table() {
 
 /// The gaps of so many queues exceed the budget of three cores, unless they are packed.
 #[test]
+#[ignore = "long: tests/soak.sh runs it"]
 fn polls_take_few_steps_over_packed_gaps() {
     for shape in [Shape::Single { cores: 1 }, Shape::Cluster { nodes: 3, cores: 1 }] {
         expect_few_steps(shape, 500, &["SELECT 1"]);
