@@ -33,6 +33,8 @@ mod place;
 mod ratchet;
 #[path = "tidy/source.rs"]
 mod source;
+#[path = "tidy/unrun.rs"]
+mod unrun;
 #[path = "tidy/words.rs"]
 mod words;
 
@@ -56,8 +58,14 @@ pub const CRATES: &[(&str, &[&str])] = &[
 pub const CRATE_LINES_MAX: usize = 75_000;
 
 /// Modules that only tests call. Tests of higher crates need them too, so they cannot be behind `cfg(test)`.
-pub const TEST_SUPPORT: &[&str] =
-    &["base::generate", "base::golden", "replication::raft::round_trip", "rpc::codec::testing"];
+pub const TEST_SUPPORT: &[&str] = &[
+    "base::generate",
+    "base::golden",
+    "coordinator::for_tests",
+    "sql::optimize::for_tests",
+    "replication::raft::round_trip",
+    "rpc::codec::testing",
+];
 
 /// A top-level module, and the row it stands on. It imports from lower rows only.
 pub const ROWS: &[(&str, u8)] = &[
@@ -185,6 +193,7 @@ fn the_tree_is_tidy() {
         findings.extend(patterns::check(source));
     }
     findings.extend(crates::check(&sources));
+    findings.extend(unrun::check(root, &sources));
     findings.extend(words::check(&sources));
     findings.extend(markers::check(&sources));
     findings.extend(ratchet::check(root, &measure(&sources)));

@@ -17,6 +17,7 @@ pub mod changes;
 mod ddl;
 mod dml;
 mod execution;
+pub mod for_tests;
 pub mod index_rebuilds;
 mod jobs;
 mod key_value;

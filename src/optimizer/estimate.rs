@@ -82,7 +82,7 @@ struct Scanned {
 
 /// What one condition of a join says about the pairs of rows.
 #[derive(Clone, Copy)]
-pub(super) struct Link {
+pub struct Link {
     pub selectivity: f64,
     /// The columns, of one type, that it says are equal.
     pub columns: Option<(Id, Id)>,

@@ -5,8 +5,8 @@
 //! beyond it, the order is greedy (`chain.rs`). Full joins, and joins on a volatile condition, are not taken apart.
 
 mod chain;
-mod graph;
-mod search;
+pub(super) mod graph;
+pub(super) mod search;
 
 use super::{
     Planner, descend,

@@ -30,6 +30,7 @@ pub mod expression_index;
 mod field_index;
 mod fold;
 mod for_each;
+pub mod for_tests;
 pub mod implication;
 mod import;
 mod in_subquery;

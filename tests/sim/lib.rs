@@ -31,6 +31,8 @@ mod point_in_time_tests;
 mod tests;
 #[cfg(test)]
 mod thread_tests;
+#[cfg(test)]
+mod units;
 
 // The files that are included from other crates import these as they do there.
 #[cfg(test)]

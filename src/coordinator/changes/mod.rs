@@ -18,7 +18,7 @@
 //!
 //! It knows no slots: the caller keeps the horizon at or before the position.
 
-mod intake;
+pub(super) mod intake;
 mod published;
 mod reader;
 mod record;

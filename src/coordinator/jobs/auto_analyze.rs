@@ -62,7 +62,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_mins(32);
 /// The tables whose last attempt has stored no statistics. They are tried again whatever their counts say, because a client's ANALYZE
 /// may have reset those. An attempt can take ten seconds to fail, so the pause doubles.
 #[derive(Default)]
-struct Retries(HashMap<TableId, Retry>);
+pub struct Retries(HashMap<TableId, Retry>);
 
 struct Retry {
     failed_at: Duration,
@@ -70,12 +70,12 @@ struct Retry {
 }
 
 impl Retries {
-    fn note_failure(&mut self, table: TableId, now: Duration) {
+    pub fn note_failure(&mut self, table: TableId, now: Duration) {
         let pause = self.0.get(&table).map_or(PAUSE, |last| (2 * last.pause).min(RETRY_PAUSE_MAX));
         self.0.insert(table, Retry { failed_at: now, pause });
     }
 
-    fn is_due(&self, table: TableId, now: Duration) -> bool {
+    pub fn is_due(&self, table: TableId, now: Duration) -> bool {
         self.0.get(&table).is_some_and(|last| now >= last.failed_at + last.pause)
     }
 }
@@ -193,20 +193,4 @@ async fn analyze_once(core: &Rc<Core>, table: TableId) -> Result<bool> {
     }
     connection.roll_back().await;
     outcome.map(|()| false)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_pause_before_a_retry_doubles_up_to_a_limit() {
-        let (mut retries, table, mut now) = (Retries::default(), TableId(7), Duration::ZERO);
-        for minutes in [1, 2, 4, 8, 16, 32, 32] {
-            retries.note_failure(table, now);
-            now += Duration::from_mins(minutes);
-            assert!(retries.is_due(table, now) && !retries.is_due(table, now - Duration::from_secs(1)), "{minutes}");
-        }
-        assert!(!retries.is_due(TableId(8), now));
-    }
 }

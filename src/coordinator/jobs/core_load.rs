@@ -15,7 +15,7 @@ pub(super) fn working_cores(topology: &Topology) -> impl Iterator<Item = Seat> {
 }
 
 /// The operations of each core, once no move is pending.
-pub(super) struct CoreLoads<'a> {
+pub struct CoreLoads<'a> {
     topology: &'a Topology,
     ops: BTreeMap<Seat, f64>,
 }

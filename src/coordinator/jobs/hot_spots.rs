@@ -44,7 +44,7 @@ impl Repartitioning {
     }
 
     /// Commits the changes; the rows move afterwards. Fails with 40001 if a bound has changed since the load was measured.
-    pub async fn commit(&self, core: &Rc<Core>, load: &Load) -> Result<()> {
+    pub(crate) async fn commit(&self, core: &Rc<Core>, load: &Load) -> Result<()> {
         if self.splits.is_empty() && self.merges.is_empty() {
             return Ok(());
         }
@@ -61,7 +61,7 @@ impl Repartitioning {
     }
 
     /// The keyspace with these changes.
-    pub(super) fn apply(&self, keyspace: &Keyspace) -> Keyspace {
+    pub fn apply(&self, keyspace: &Keyspace) -> Keyspace {
         let mut changed =
             keyspace.edited(|all| self.merges.iter().for_each(|[_, upper]| all[*upper].is_merging = true));
         for split in &self.splits {

@@ -31,7 +31,7 @@ const POLL: Duration = Duration::from_millis(500);
 
 /// A partition is hot from so many operations a second, if its core has so many times the load of the mean core.
 const HOT_OPS_PER_SECOND: f64 = 200.0;
-pub(super) const HOT_CORE_RATIO: f64 = 1.4;
+pub const HOT_CORE_RATIO: f64 = 1.4;
 /// It is split when it has been hot for so many intervals in a row,
 pub(super) const HOT_INTERVALS: u32 = 3;
 /// in each of which this share of its load was below the middle of the first.
@@ -53,25 +53,25 @@ type PartitionKey = (KeyspaceId, Vec<u8>);
 
 /// The partitions that were hot or cold in the last interval, and for how many intervals in a row.
 #[derive(Default)]
-struct Streaks {
+pub struct Streaks {
     /// With the middle of the load in the first of them.
     hot: BTreeMap<PartitionKey, (u32, Vec<u8>)>,
     cold: BTreeMap<PartitionKey, u32>,
 }
 
 /// The decisions at the end of one interval.
-struct Round<'a> {
-    topology: &'a Topology,
-    cores: CoreLoads<'a>,
-    seconds: f64,
-    before: Streaks,
-    after: Streaks,
+pub struct Round<'a> {
+    pub topology: &'a Topology,
+    pub cores: CoreLoads<'a>,
+    pub seconds: f64,
+    pub before: Streaks,
+    pub after: Streaks,
     /// See [`Broken::SplitsMovingLoad`].
-    ignores_drift: bool,
+    pub ignores_drift: bool,
 }
 
 impl Round<'_> {
-    fn decide(&mut self, load: &Load) -> Repartitioning {
+    pub fn decide(&mut self, load: &Load) -> Repartitioning {
         let (mut changes, keyspace) = (Repartitioning::default(), &load.keyspace);
         if keyspace.id == SYSTEM_KEYSPACE || keyspace.is_auto() || keyspace.is_changing() {
             return changes;
@@ -195,75 +195,4 @@ async fn check(core: &Rc<Core>, elapsed: Duration, streaks: Option<Streaks>) -> 
         core.shard.env().yield_if_needed().await;
     }
     Some(round.after)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::catalog::{Keyspace, Partitioner, Replication, ReplicationMode};
-    use std::sync::Arc;
-
-    fn table(mode: ReplicationMode) -> Keyspace {
-        let replication = Replication { mode, ..Replication::default() };
-        Keyspace::new(KeyspaceId(9), "k".into(), replication, Partitioner::Range, Vec::new())
-    }
-
-    /// Runs intervals of a second, with the operations on each of 1,000 keys. Gives the keyspace, and the load of the busiest core
-    /// as a multiple of the mean.
-    fn after(mut keyspace: Keyspace, cores: u16, intervals: u32, ops: impl Fn(u32, u32) -> u64) -> (Keyspace, f64) {
-        let (topology, mut streaks, mut ratio) = (Topology::single("one", cores), Streaks::default(), 0.0);
-        for interval in 0..intervals {
-            let mut load = Load::idle(Arc::new(keyspace.clone()));
-            for (key, ops) in (0..1000u32).map(|key| (key.to_be_bytes(), ops(interval, key))).filter(|it| it.1 > 0) {
-                load.ops[keyspace.pid_at(&key)] += ops;
-                load.samples.insert(key.to_vec(), ops);
-            }
-            let (cores, after) = (CoreLoads::of(&topology, [&load]), Streaks::default());
-            ratio = keyspace.tablets().map(|(tablet, _)| cores.peak(tablet) / cores.mean()).fold(0.0, f64::max);
-            let mut round =
-                Round { topology: &topology, cores, seconds: 1.0, before: streaks, after, ignores_drift: false };
-            keyspace = round.decide(&load).apply(&keyspace).edited(|all| {
-                all.iter_mut().for_each(|it| (it.tablet, it.target) = (it.destination(), None));
-            });
-            streaks = round.after;
-        }
-        (keyspace, ratio)
-    }
-
-    fn count(intervals: u32, ops: impl Fn(u32, u32) -> u64) -> usize {
-        after(table(ReplicationMode::Raft), 4, intervals, ops).0.partitions().len()
-    }
-
-    #[test]
-    fn a_uniform_load_spreads_and_then_nothing_changes() {
-        for cores in [1, 2, 3, 5, 6, 16] {
-            let (spread, ratio) = after(table(ReplicationMode::Raft), cores, 20, |_, _| 20);
-            assert!(ratio < HOT_CORE_RATIO && spread.partitions().len() < 2 * usize::from(cores), "{cores}: {ratio}");
-            assert_eq!(after(spread.clone(), cores, 15, |_, _| 20).0, spread);
-        }
-    }
-
-    #[test]
-    fn light_brief_and_indivisible_loads_split_nothing() {
-        assert_eq!(count(9, |_, key| u64::from(key < 199)), 1);
-        assert_eq!(count(3, |_, key| u64::from(key < 200)), 2);
-        assert_eq!(count(9, |interval, _| u64::from(interval % 3 > 0)), 1);
-        assert_eq!(count(9, |_, key| if key == 500 { 50_000 } else { 1 }), 1);
-        assert_eq!(count(20, |interval, key| if key / 50 == interval { 100 } else { 0 }), 1);
-        assert_eq!(after(table(ReplicationMode::Leader), 4, 9, |_, _| 20).0.partitions().len(), 1);
-    }
-
-    #[test]
-    fn only_the_neighbours_of_a_hot_key_are_split_off() {
-        for hot in [0, 500, 999] {
-            let count = count(40, |_, key| if key == hot { 2000 } else { 1 });
-            assert!((2..=3).contains(&count), "{count} partitions around key {hot}");
-        }
-    }
-
-    #[test]
-    fn cold_parts_are_merged_unless_the_table_is_idle() {
-        assert_eq!(count(40, |interval, _| u64::from(interval < 10)), 4);
-        assert_eq!(count(40, |interval, key| u64::from(interval < 10 || key == 0)), 2);
-    }
 }

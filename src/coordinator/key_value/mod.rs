@@ -14,7 +14,7 @@ mod listing;
 mod mixed;
 mod multi;
 mod multi_batch;
-mod namespace;
+pub(super) mod namespace;
 mod plain;
 mod registry;
 mod routes;

@@ -112,7 +112,7 @@ impl NamespaceCache {
 }
 
 /// A namespace in one version of the catalog.
-pub(super) struct Namespace {
+pub struct Namespace {
     catalog: Arc<Catalog>,
     pub table: Arc<Table>,
     pub keyspace: Arc<Keyspace>,
@@ -456,36 +456,5 @@ pub(super) fn decode_key(mut columns: &[u8]) -> Result<[Vec<u8>; 2]> {
     match (decode_column(&mut columns), decode_column(&mut columns), columns) {
         (Some(partition), Some(clustering), []) => Ok([partition, clustering]),
         _ => Err(invalid("the cursor names no record", "Pass the `next` of the page before, unchanged.")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::kv::records::RecordLayout;
-    use serde_json::json;
-
-    #[test]
-    fn no_write_skips_a_stored_trigger() {
-        for (event, firing, refused) in [
-            ("Insert", "Origin", [true, false]),
-            ("Update", "Always", [true, false]),
-            ("Delete", "Origin", [false, true]),
-            ("Truncate", "Origin", [false, false]),
-            ("Insert", "Disabled", [false, false]),
-        ] {
-            let trigger = json!({
-                "oid": 20_001, "name": "guard", "function": 20_000, "timing": "Before", "events": [event], "for_each_row": false,
-                "columns": [], "arguments": [], "is_constraint": false, "deferral": "NotDeferrable", "firing": firing,
-            });
-            let mut catalog = Catalog::bootstrap(1);
-            let mut table = Table::clone(catalog.records_table().unwrap());
-            table.triggers.push(serde_json::from_value(trigger).unwrap());
-            catalog.put_table(table);
-            assert!(!RecordLayout::resolve(&catalog).unwrap().is_plain());
-            let namespace = Namespace::resolve(&Arc::new(catalog), DEFAULT_NAMESPACE).unwrap();
-            assert!(!namespace.is_plain());
-            assert_eq!([false, true].map(|is_delete| namespace.check_no_trigger(is_delete).is_err()), refused);
-        }
     }
 }

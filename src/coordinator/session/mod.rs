@@ -20,7 +20,7 @@ pub mod replication;
 mod retry;
 pub(crate) mod returned;
 mod run;
-mod scroll;
+pub(super) mod scroll;
 pub mod shortcuts;
 mod statements;
 pub mod tag;

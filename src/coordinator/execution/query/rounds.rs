@@ -77,8 +77,8 @@ struct Direct {
 
 /// The rows that have been put out.
 #[derive(Default)]
-struct Given {
-    batches: Vec<Batch>,
+pub struct Given {
+    pub batches: Vec<Batch>,
     /// How often the current round has yet to repeat each of them, by its encoding.
     expected: BTreeMap<Vec<u8>, usize>,
 }
@@ -260,7 +260,7 @@ impl Direct {
 
 impl Given {
     /// A round begins, which will repeat all of them.
-    fn expect_all(&mut self) {
+    pub fn expect_all(&mut self) {
         self.expected.clear();
         for batch in &self.batches {
             (0..batch.rows).for_each(|number| *self.expected.entry(encoded(batch, number)).or_default() += 1);
@@ -268,7 +268,7 @@ impl Given {
     }
 
     /// The rows of a batch that are new.
-    fn without_repeated(&mut self, batch: Batch) -> Batch {
+    pub fn without_repeated(&mut self, batch: Batch) -> Batch {
         if self.expected.is_empty() {
             return batch;
         }
@@ -285,26 +285,4 @@ impl Given {
 
 fn encoded(batch: &Batch, number: usize) -> Vec<u8> {
     row::encode(0, &batch.row(number), &[])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn batch(numbers: &[i32]) -> Batch {
-        let mut batch = Batch::new([DataType::of(TypeKind::Int4)]);
-        numbers.iter().for_each(|&number| batch.push_row([Value::Int4(number)]));
-        batch
-    }
-
-    #[test]
-    fn a_row_is_dropped_as_often_as_it_was_given_whatever_the_order() {
-        let mut given = Given { batches: vec![batch(&[1, 2]), batch(&[2, 3])], ..Given::default() };
-        for _ in 0..2 {
-            given.expect_all();
-            let new = [batch(&[2, 4, 1]), batch(&[2, 2, 3, 3]), batch(&[1])].map(|rows| given.without_repeated(rows));
-            let new: Vec<_> = new.iter().flat_map(|rows| rows.columns[0].values()).map(|it| it.as_integer()).collect();
-            assert_eq!(new, [4, 2, 3, 1].map(Some));
-        }
-    }
 }

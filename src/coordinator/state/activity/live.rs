@@ -35,7 +35,7 @@ const UNKNOWN_DELETES_MAX: f64 = 1000.0;
 
 /// The rows of a table that had so many. Inserts that are reported while ANALYZE runs count neither in its result nor after it. Many
 /// deletes beyond the known rows show that, and an estimate of no rows would make every statement scan the whole table.
-fn rows_after(before: f64, changes: Counts) -> f64 {
+pub fn rows_after(before: f64, changes: Counts) -> f64 {
     let counted = before + changes.inserted as f64 - changes.deleted as f64;
     if counted < -UNKNOWN_DELETES_MAX { -counted } else { counted.max(0.0) }
 }
@@ -170,15 +170,4 @@ pub async fn tell_now(core: &Core) -> Result<()> {
         core.shard.router().call_core(target, calls::ReportRowCounts).await?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_table_with_far_more_deletes_than_known_rows_is_not_taken_for_empty() {
-        let rows = |deleted| rows_after(240_000.0, Counts { inserted: 10_000, updated: 7, deleted });
-        assert_eq!([50_000, 250_000, 250_900, 400_000].map(rows), [200_000.0, 0.0, 0.0, 150_000.0]);
-    }
 }

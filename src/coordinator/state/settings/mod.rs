@@ -500,6 +500,11 @@ impl Settings {
         }
     }
 
+    /// The memory of the values that rollbacks would restore.
+    pub fn saved_bytes(&self) -> usize {
+        self.saved_bytes
+    }
+
     /// A savepoint was made.
     pub fn savepoint(&mut self) {
         self.savepoints.push((Saved::new(), self.modes.read_only));
@@ -591,6 +596,3 @@ fn is_mode(name: &str) -> bool {
 fn saved_bytes(name: &str, entry: Option<&Entry>) -> usize {
     ENTRY_BYTES + name.len() + entry.map_or(0, |entry| entry.value.len() + entry.lasting.len())
 }
-
-#[cfg(test)]
-mod tests;

@@ -15,7 +15,7 @@ use std::{
 };
 
 /// What it takes to record a move, besides its keys.
-const MOVE_BYTES: usize = 128;
+pub const MOVE_BYTES: usize = 128;
 /// The part of the statement memory that the moves of one transaction may take.
 const BUDGET_PART: usize = 4;
 
@@ -127,22 +127,5 @@ impl OpenCursors {
             (key, after) = (to.clone(), *statement);
         }
         Ok(Some(key))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cursor_whose_moves_do_not_fit_gets_an_error_and_a_later_one_works() {
-        let (budget, mut cursors) = (Budget::new(16 * MOVE_BYTES), OpenCursors::default());
-        let early = cursors.open(Vec::new(), vec![TableId(1)], 0, true);
-        (0..10).for_each(|key| cursors.note_move(1, &[key], None, &budget));
-        assert_eq!(budget.used(), 0);
-        let late = cursors.open(Vec::new(), vec![TableId(1)], 1, true);
-        cursors.note_move(2, &[20], Some(vec![21]), &budget);
-        assert_eq!(cursors.present_key(&early, vec![0]).unwrap_err().state(), SqlState::OUT_OF_MEMORY);
-        assert_eq!(cursors.present_key(&late, vec![20]).unwrap(), Some(vec![21]));
     }
 }

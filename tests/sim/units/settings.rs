@@ -1,6 +1,9 @@
-//! Values, limits and the bookkeeping of rollbacks. What SQL shows of them is tested in `tests/sql/settings.slt`.
+//! The values, limits and rollbacks of a session's settings. What SQL shows of them is tested in `tests/sql/settings.slt`.
 
-use super::*;
+use distdb::{
+    base::{limits, sqlstate::SqlState},
+    coordinator::for_tests::Settings,
+};
 use std::time::Duration;
 
 #[test]
@@ -65,7 +68,7 @@ fn values_saved_for_savepoints_are_bounded_and_given_back() {
         settings.roll_back_to(5);
         settings.release(2);
         settings.end_transaction(committed);
-        assert_eq!(settings.saved_bytes, 0);
+        assert_eq!(settings.saved_bytes(), 0);
     }
 }
 

@@ -1,0 +1,24 @@
+//! What the unit tests in `tests/sim/units` need. No product code imports it.
+
+pub use super::{
+    changes::intake::Intake,
+    execution::query::rounds::Given,
+    jobs::{
+        auto_analyze::Retries,
+        core_load::CoreLoads,
+        load::Load,
+        load_splits::{HOT_CORE_RATIO, Round, Streaks},
+    },
+    key_value::namespace::Namespace,
+    session::scroll::Position,
+    state::{
+        activity::{
+            live::rows_after,
+            statements::{STATEMENTS_MAX, StatementKey, Statements},
+        },
+        cold_sort,
+        settings::Settings,
+        status::zone_survival::Outage,
+        transaction::open_cursors::{MOVE_BYTES, OpenCursors},
+    },
+};
