@@ -93,7 +93,7 @@ def profiles(options: argparse.Namespace, cores: int) -> Iterator[tuple[str, Pro
         workload = Workload(binary, folder, port)
         memory = max(512, 256 * cores)
         flags = [f"--cores={cores}", f"--memory={memory}MiB", "--io-backend=portable", *workload.make_certificates()]
-        flags += [] if options.tables == "hashed" else ["--defaults=scalable"]
+        flags.append("--defaults=distdb" if options.tables == "hashed" else "--defaults=scalable")
         with local_node.running(binary, folder, port, flags) as node:
             if options.tables == "small":
                 workload.set("auto-split-bytes", "1GiB")
@@ -161,7 +161,7 @@ def parse() -> argparse.Namespace:
     add("binary", help="the program distdb; the driver's operations need loadtest beside it")
     add("--only", nargs="+", choices=NAMES, default=NAMES, metavar="NAME", help=", ".join(NAMES))
     add("--cores", type=int, nargs="+", default=[1], help="such as 1 2 16")
-    placed = "hashed over all cores, or with --defaults scalable: small on one core, or spread over all by ranges"
+    placed = "with --defaults distdb: hashed over all cores; with scalable: small on one core, or spread by ranges"
     add("--tables", choices=["hashed", "small", "spread"], default="hashed", help=placed)
     add("--port", type=int, default=18900, help="the first of 100 ports")
     add("--operations", type=int, default=400, help="fewer find the cache colder than the recorded ones did")
