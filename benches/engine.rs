@@ -47,11 +47,6 @@ const AT: Timestamp = Timestamp(5);
 const RECORDS_BETWEEN_WAITS: u64 = 64;
 
 fn main() {
-    // `cargo test` passes its arguments to every target, and criterion refuses `--skip` and a second filter.
-    if std::env::args().len() > 2 && !std::env::args().any(|argument| argument == "--bench" || argument == "--list") {
-        let program = std::env::current_exe().expect("the program has a path");
-        return assert!(std::process::Command::new(program).status().is_ok_and(|status| status.success()));
-    }
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("engine-{}", std::process::id()));
     let own = folder.clone();
     glommio::block_on(move |env| async move {

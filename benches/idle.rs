@@ -2,7 +2,7 @@
 //!
 //! `cargo bench --bench idle` keeps 10,000 tablets on one core, waits until their groups sleep and their trees are at rest, and
 //! tells what they take of the core and of memory, both without what the same core takes when it keeps none. Each is the only
-//! replica of its group: that costs what any sleeping replica does. Under `cargo test` it keeps a few.
+//! replica of its group: that costs what any sleeping replica does. Under `cargo test --bench idle` it keeps a few.
 
 use distdb::{
     base::{

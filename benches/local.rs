@@ -1,7 +1,7 @@
 //! How many shard-local calls does one core make in a second, through the library, with nothing in between?
 //!
 //! `cargo bench --bench local`. Gets are of one hot key, then of keys all over the memtable; the value is looked at where
-//! it lies. Puts wait for the device one by one, so a batch shows what the engine itself costs. Under `cargo test` it
+//! it lies. Puts wait for the device one by one, so a batch shows what the engine itself costs. Under `cargo test --bench local` it
 //! runs a few calls of each kind, so that it never rots. The hash at the end of a line is of what was read: it must be
 //! the same in every run.
 //!

@@ -2,7 +2,7 @@
 //!
 //! `cargo bench --bench raft`. Proposals of 128 bytes go through three replicas, so many at a time as the line says; then
 //! many groups tick with nothing to do, awake (with heartbeats, and what travels of them) and asleep. Under
-//! `cargo test` it runs a little of each, so that it never rots. The hash at the end of a line is of what was applied:
+//! `cargo test --bench raft` it runs a little of each, so that it never rots. The hash at the end of a line is of what was applied:
 //! it must be the same in every run of the same length.
 
 use bytes::Bytes;

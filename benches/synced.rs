@@ -1,8 +1,8 @@
 //! How much of what the log can do do writers reach who each wait for the device?
 //!
 //! `cargo bench --bench synced` has 64 writers put rows of 100 bytes on one core, in turns into its log alone and through the whole
-//! engine: conflict checks, time stamps, log, memtable. What the engine adds should hide behind the device. Under `cargo test` it
-//! writes for a moment.
+//! engine: conflict checks, time stamps, log, memtable. What the engine adds should hide behind the device.
+//! Under `cargo test --bench synced` it writes for a moment.
 
 use distdb::{
     Result,

@@ -2,7 +2,7 @@
 //!
 //! `cargo bench --bench transport`. Requests and answers have 200 bytes, with 1, 16 and 256 in flight. TCP runs in two ways: see
 //! [`Framing`]. All take turns in one process and the median of the ratios counts, so that it means something on any machine.
-//! Under `cargo test` it runs a few of each.
+//! Under `cargo test --bench transport` it runs a few of each.
 
 use bytes::Bytes;
 use distdb::{

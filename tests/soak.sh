@@ -52,7 +52,7 @@ writes() (
     start_nodes 3 demo --dir "$work/cluster" && compare $(($1 + $2)) "$2" && exit $status
 )
 
-# The external SQL files and clients, and the test applications, on three nodes. CI runs them on one, and installs what they need.
+# The external SQL files and clients, and the test applications, on three nodes. `.ci/run --full` runs them on one, and installs what they need.
 applications() (
   source tests/servers.sh
   start_nodes 3 demo --dir "$work/cluster" || exit 1
