@@ -136,7 +136,7 @@ has_files() {
 
 check_archive() {
   unpack 'distdb-*-linux.tar.gz' "$work/archive"
-  has_files "$work/archive" LICENSE THIRD-PARTY-LICENSES README.md docs/deployment.md tools/debian/distdb.{service,toml}
+  has_files "$work/archive" LICENSE THIRD-PARTY-LICENSES README.md docs/{changelog,deployment}.md tools/debian/distdb.{service,toml}
   "$work/archive/bin/loadtest" --help > /dev/null
   serves "$work/archive/bin/distdb"
 }
@@ -167,7 +167,7 @@ check_deb() {
   deb=$(package 'distdb_*.deb')
   dpkg-deb --extract "$deb" "$work/deb"
   # dpkg may be configured to leave the manual out, so this looks at the package itself.
-  has_files "$work/deb/usr/share/doc/distdb" copyright THIRD-PARTY-LICENSES README.md docs/deployment.md
+  has_files "$work/deb/usr/share/doc/distdb" copyright THIRD-PARTY-LICENSES README.md docs/{changelog,deployment}.md
   if [ "$(id -u)" -ne 0 ]; then
     echo "NOT CHECKED: dpkg and the service, which need root"
     serves "$work/deb/usr/bin/distdb"

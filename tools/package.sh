@@ -135,7 +135,7 @@ make_deb() {
   install -D -m 0644 tools/debian/lintian-overrides "$root/usr/share/lintian/overrides/distdb"
   copy_manual "$manual"
   install -m 0644 LICENSE "$manual/copyright"
-  printf 'distdb (%s) unstable; urgency=medium\n\n  * Release %s. docs/upgrading.md says what to check before an upgrade.\n\n -- %s  %s\n' \
+  printf 'distdb (%s) unstable; urgency=medium\n\n  * Release %s. docs/changelog.md says what to check before an upgrade.\n\n -- %s  %s\n' \
     "$deb_version" "$version" "$maintainer" "$(date --utc --rfc-email --date "@$SOURCE_DATE_EPOCH")" |
     gzip -9 --no-name > "$manual/changelog.gz"
 
