@@ -29,8 +29,8 @@ shortcuts() {
 scenarios() {
   local seed=$1 until=$((SECONDS + $2)) tests=("${@:3}")
   while ((SECONDS < until)); do
-    if ! DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --quiet --workspace --profile checked --lib -- --include-ignored "${tests[@]}"; then
-      echo "Again: DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --workspace --profile checked --lib -- --include-ignored ${tests[*]}"
+    if ! DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --quiet --workspace --profile checked --tests -- --include-ignored "${tests[@]}"; then
+      echo "Again: DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --workspace --profile checked --tests -- --include-ignored ${tests[*]}"
       return 1
     fi
     seed=$((seed + 8))
@@ -118,17 +118,17 @@ case "${1:-30}" in
     DISTDB_CLUSTER_SECONDS=$((minutes * 24)) DISTDB_CLUSTER_LARGE_EVERY=10 run crash -- cluster || status=1
     shortcuts $((now * 10000)) $((minutes * 10)) || status=1
     scenarios $((now * 10000)) $((minutes * 8)) a_database_outlives || status=1
-    DISTDB_HISTORY_SEEDS=$minutes cargo test --workspace --profile checked --lib -- history_tests || status=1
+    DISTDB_HISTORY_SEEDS=$minutes cargo test --workspace --profile checked --tests -- history_tests || status=1
     DISTDB_GENERATOR_FIRST=$now DISTDB_GENERATOR_SEEDS=$((minutes * 60)) run node -- generator::no_statement || status=1
     DISTDB_PARSER_FIRST=$now DISTDB_PARSER_SEEDS=$((minutes * 500)) run node -- generator::parsers || status=1
     writes $((now * 10000)) $((minutes * 3)) || status=1
     DISTDB_RECOVER_FIRST=$now DISTDB_RECOVER_SEEDS=$minutes DISTDB_RECOVER_POINTS=$((minutes * 30)) \
-      cargo test --workspace --profile checked --lib -- recover_tests || status=1
+      cargo test --workspace --profile checked --tests -- recover_tests || status=1
     DISTDB_REBUILD_FIRST=$now DISTDB_REBUILD_SEEDS=$minutes DISTDB_BACKUP_SEEDS=$minutes \
-      cargo test --workspace --profile checked --lib -- --include-ignored rebuild_tests table_restore_tests || status=1
+      cargo test --workspace --profile checked --tests -- --include-ignored rebuild_tests table_restore_tests || status=1
     # Up to 100 nodes and 64 cores. These take a fixed time.
-    DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests spread_tests hop_budget_tests || status=1
-    cargo test --workspace --profile checked --no-fail-fast --lib --test '*' -- --ignored || status=1
+    DISTDB_LARGE=1 cargo test --workspace --profile checked --tests -- --show-output scale_tests spread_tests hop_budget_tests || status=1
+    cargo test --workspace --profile checked --no-fail-fast --tests -- --ignored || status=1
     without_io_uring || status=1
     applications || status=1
     scalable $((now * 10000)) "$minutes" || status=1
