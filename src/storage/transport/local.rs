@@ -89,8 +89,7 @@ impl Local {
             refusals: RefCell::default(),
             closing: Cell::new(false),
         });
-        let accepting = local.clone();
-        let work = async move { accepting.carrier.accept(&accepting).await };
+        let work = Accepting(local.clone()).run();
         *local.accepting.borrow_mut() = Some(local.env.spawn(TaskClass::Replication, work));
         Ok(local)
     }
@@ -365,10 +364,25 @@ impl Local {
         if let Some(accepting) = accepting {
             accepting.cancel().await;
         }
-        // Links and handlers point back here: with them the port would stay taken.
-        self.handler.replace(Rc::new(Clients(None)));
-        self.clients.take();
-        self.book.borrow_mut().values_mut().for_each(|entry| entry.links.clear());
+    }
+}
+
+/// The task that takes in what peers send. Links and handlers point back to the transport, and would keep it, its port and the
+/// whole core alive. So they go with this task, whether [`Local::close`] cancels it or its executor ends.
+struct Accepting(Rc<Local>);
+
+impl Accepting {
+    async fn run(self) {
+        self.0.carrier.accept(&self.0).await;
+    }
+}
+
+impl Drop for Accepting {
+    fn drop(&mut self) {
+        let Local { closing, handler, clients, book, .. } = &*self.0;
+        closing.set(true);
+        let links: Vec<_> = book.borrow_mut().values_mut().map(|entry| std::mem::take(&mut entry.links)).collect();
+        drop((links, handler.replace(Rc::new(Clients(None))), clients.take()));
     }
 }
 

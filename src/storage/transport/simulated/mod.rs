@@ -85,6 +85,12 @@ pub(super) struct Dialed {
     local: Rc<Local>,
 }
 
+/// A connection that a peer has made. Its handler points back to the port, so the port forgets it when its task is gone.
+struct Accepted {
+    simulated: Rc<Simulated>,
+    session: Rc<Session>,
+}
+
 impl Simulated {
     pub fn new(port: FramePort) -> Simulated {
         Simulated { port, sessions: RefCell::default() }
@@ -272,13 +278,8 @@ impl Simulated {
         let session = self.insert(local, key, local.receive(peer, version, key.0), metrics, grant.clone());
         self.start_streams(&local.env, &session);
         self.send(key, Kind::Accept, grant);
-        let (env, local, simulated) = (local.env.clone(), local.clone(), self.clone());
-        let watch = async move {
-            let why = simulated.until_ended(&local, &session).await;
-            simulated.end(&session, &why);
-            local.received_has_ended(&session.conversation, &why);
-        };
-        env.spawn(TaskClass::Replication, watch).detach();
+        let accepted = Accepted { simulated: self.clone(), session };
+        local.env.spawn(TaskClass::Replication, accepted.watch(local.clone())).detach();
     }
 
     fn receive_piece(&self, session: &Session, packet: Packet) {
@@ -384,6 +385,20 @@ impl Session {
     async fn until_under_way(&self, class: Class, bytes: usize) {
         let outgoing = &self.outgoing[class.index()];
         self.changed.until(|| (self.is_over.get() || outgoing.borrow().bytes() < bytes).then_some(())).await;
+    }
+}
+
+impl Accepted {
+    async fn watch(self, local: Rc<Local>) {
+        let why = self.simulated.until_ended(&local, &self.session).await;
+        self.simulated.end(&self.session, &why);
+        local.received_has_ended(&self.session.conversation, &why);
+    }
+}
+
+impl Drop for Accepted {
+    fn drop(&mut self) {
+        self.simulated.sessions.borrow_mut().remove(&self.session.key);
     }
 }
 
