@@ -22,7 +22,7 @@ use std::{
 };
 use tracing::Level;
 
-/// Seeds that one process runs. A simulated node that was switched off leaves memory behind, which is given back with the process.
+/// Seeds that one process runs. A process of their own keeps their output together, and an abort does not end the other seeds.
 const BATCH: u64 = 10;
 /// Processes that may fail before no more are started.
 const FAILURES_MAX: usize = 3;

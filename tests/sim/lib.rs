@@ -18,6 +18,8 @@ pub mod crash;
 pub mod damage;
 
 #[cfg(test)]
+mod allocator;
+#[cfg(test)]
 mod codec;
 #[cfg(test)]
 mod hot_rows;
@@ -37,8 +39,3 @@ mod units;
 // The files that are included from other crates import these as they do there.
 #[cfg(test)]
 use distdb::{base, catalog, env, error, shard, sql, storage, txn};
-
-/// Simulations spend much of their time allocating, so the unit tests use the node's allocator.
-#[cfg(test)]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

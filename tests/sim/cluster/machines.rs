@@ -18,7 +18,7 @@ use distdb::{
     env::{
         Env, TaskClass,
         queue::Sender,
-        sim::{Disk, Faults, Node, Simulation, WallClock},
+        sim::{Disk, Faults, Node, WallClock, World},
     },
     error::{Error, Result},
     node::{call::Command, folder},
@@ -55,7 +55,7 @@ pub enum Part {
 
 /// All machines.
 pub struct Machines {
-    pub simulation: Simulation,
+    pub simulation: World,
     pub trace: Trace,
     /// First those that the cluster begins with.
     pub all: Vec<Machine>,
@@ -122,7 +122,7 @@ pub struct Door {
 
 impl Machines {
     /// A plan's machines with empty disks, switched off.
-    pub fn new(simulation: Simulation, trace: Trace, plan: &Plan) -> Machines {
+    pub fn new(simulation: World, trace: Trace, plan: &Plan) -> Machines {
         let mut random = Random::new(plan.seed, 9);
         let grows = !plan.restarts.is_empty();
         let founders = if grows { 1 } else { plan.nodes };

@@ -98,6 +98,8 @@ mod members;
 #[cfg(test)]
 mod membership_tests;
 #[cfg(test)]
+mod memory_tests;
+#[cfg(test)]
 mod missed_move_tests;
 #[cfg(test)]
 mod mixed_tests;
@@ -276,14 +278,11 @@ pub fn run(plan: &Plan) -> Outcome {
     let _listening = trace.listen(plan.log);
     let machines = Rc::new(Machines::new(simulation.clone(), trace.clone(), plan));
     let outside = simulation.node(Disk::new());
-    let scenario =
-        Scenario { env: outside.env(), plan: plan.clone(), machines: machines.clone(), trace: trace.clone() };
+    let scenario = Scenario { env: outside.env(), plan: plan.clone(), machines, trace: trace.clone() };
     if simulation.block_on(&outside.env(), STEPS_MAX, scenario.run()).is_none() {
         trace.violation("it hangs");
     }
     count_frames(&simulation, &trace);
-    machines.all.iter().for_each(|machine| machines.stop(machine, true));
-    outside.crash();
     let (lines, violations, counts) = trace.take();
     Outcome {
         violations,

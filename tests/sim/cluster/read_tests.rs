@@ -17,7 +17,7 @@ use distdb::{
     },
     cluster::{Reads, Settings},
     coordinator::{Session, Startup},
-    env::sim::NetworkFaults,
+    env::sim::{NetworkFaults, World},
     error::Result,
     kv::reads::fetch,
     node::client::run_script,
@@ -41,7 +41,7 @@ const TWIN_QUERIES: [(&str, &str); 3] = [
 
 /// What the writers were told, for the readers to compare with.
 struct Acknowledged {
-    simulation: Simulation,
+    simulation: World,
     trace: Trace,
     /// All rows of `twins` change together. Each value with the time when it was acknowledged.
     twins: RefCell<Vec<(Duration, i64)>>,

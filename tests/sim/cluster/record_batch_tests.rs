@@ -10,6 +10,7 @@ use super::{
 };
 use distdb::{
     coordinator::{DEFAULT_NAMESPACE, record_batch},
+    env::sim::World,
     transport::kv::{BatchItem, ItemEffect},
     txn::Broken,
 };
@@ -21,7 +22,7 @@ const ITEMS: usize = 8;
 const ABSENT: i64 = 0;
 
 struct History {
-    simulation: Simulation,
+    simulation: World,
     /// Each with its key; `None` where it has had no effect, or is a read without an answer.
     operations: RefCell<Vec<(u8, Option<Operation>)>>,
 }

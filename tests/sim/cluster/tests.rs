@@ -88,7 +88,7 @@ fn nodes_that_know_only_addresses_begin_one_cluster() {
 fn what_is_not_done_is_found_out() {
     let plan = Plan { errands: vec![Errand::Join], ..plan(1) };
     let simulation = Simulation::new(plan.seed);
-    let machines = Machines::new(simulation.clone(), Trace::new(simulation), &plan);
+    let machines = Machines::new(simulation.clone(), Trace::new(simulation.clone()), &plan);
     let topology =
         node::cluster::entry::listed(&machines.config(&machines.all[0]), 1, plan.settings).expect("it is one");
     let found = |topology: &Topology| members::unfinished(topology, &machines).join("; ");

@@ -1,6 +1,6 @@
 //! What happened in a simulated cluster, for people to read, and what must not have happened.
 
-use distdb::{base::ids::NodeId, env::sim::Simulation};
+use distdb::{base::ids::NodeId, env::sim::World};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, VecDeque},
@@ -25,7 +25,7 @@ thread_local! {
 pub struct Trace(Rc<Inner>);
 
 struct Inner {
-    simulation: Simulation,
+    simulation: World,
     /// Whose processes there were, by their numbers.
     processes: RefCell<BTreeMap<u32, NodeId>>,
     lines: RefCell<VecDeque<String>>,
@@ -35,7 +35,7 @@ struct Inner {
 
 impl Trace {
     /// An empty one.
-    pub fn new(simulation: Simulation) -> Trace {
+    pub fn new(simulation: World) -> Trace {
         Trace(Rc::new(Inner {
             simulation,
             processes: RefCell::default(),

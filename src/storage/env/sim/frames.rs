@@ -7,7 +7,7 @@
 //!
 //! Faults go by machine (its IP address), so that a node that restarts is still cut off.
 
-use super::{Handle, Random, World, scheduler::Scheduler};
+use super::{Handle, Random, WorldState, scheduler::Scheduler};
 use crate::base::hash::HashMap;
 use bytes::Bytes;
 use std::{
@@ -231,7 +231,7 @@ impl Frames {
 
 /// A simulated core's door to other nodes.
 pub struct FramePort {
-    world: Rc<World>,
+    world: Rc<WorldState>,
     halted: Rc<super::NodeState>,
     address: SocketAddr,
     inbox: Port,

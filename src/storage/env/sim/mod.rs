@@ -7,9 +7,9 @@
 //! What it does not do: it does not simulate time spent computing, memory limits, or sockets beyond loopback streams
 //! (QUIC stays out: nodes exchange frames).
 //!
-//! Invariants: everything that happens follows from the seed (see [`Simulation::schedule_hash`]); each concern draws
+//! Invariants: everything that happens follows from the seed (see [`World::schedule_hash`]); each concern draws
 //! from its own stream, so a checker or a fault switched on moves nothing else; a halted node runs no task, starts
-//! no operation and completes none.
+//! no operation and completes none; a node that has crashed has no task, and neither has a simulation that was dropped.
 //!
 //! Start reading at [`Simulation`], then `disk.rs` for what a crash keeps and `frames.rs` for what the network does.
 
@@ -36,6 +36,7 @@ use std::{
     cell::{Cell, RefCell},
     future::{Future, pending},
     net::IpAddr,
+    ops::Deref,
     rc::Rc,
     time::Duration,
 };
@@ -45,11 +46,15 @@ const WALL_START_MICROS: i64 = 1_735_689_600_000_000;
 
 const MILLION: u128 = 1_000_000;
 
-/// A world of simulated nodes. Clones share it.
-#[derive(Clone)]
-pub struct Simulation(Rc<World>);
+/// The owner of a [`World`]. Tasks refer to the world that holds them, so only an owner outside can end them: dropping it
+/// drops the tasks of all nodes.
+pub struct Simulation(World);
 
-struct World {
+/// Simulated nodes, their network and their time. Clones share it, and tasks may hold them.
+#[derive(Clone)]
+pub struct World(Rc<WorldState>);
+
+struct WorldState {
     scheduler: Scheduler,
     /// For tearing, losing, failing and timing disk operations.
     disk_random: RefCell<Random>,
@@ -65,7 +70,7 @@ struct World {
 impl Simulation {
     /// An empty world.
     pub fn new(seed: u64) -> Simulation {
-        Simulation(Rc::new(World {
+        Simulation(World(Rc::new(WorldState {
             scheduler: Scheduler::new(Random::new(seed, 1)),
             disk_random: RefCell::new(Random::new(seed, 2)),
             workload_random: RefCell::new(Random::new(seed, 3)),
@@ -73,9 +78,28 @@ impl Simulation {
             frames: frames::Frames::new(Random::new(seed, 4)),
             next_node: Cell::new(0),
             names: RefCell::default(),
-        }))
+        })))
     }
+}
 
+impl Deref for Simulation {
+    type Target = World;
+
+    fn deref(&self) -> &World {
+        &self.0
+    }
+}
+
+impl Drop for Simulation {
+    fn drop(&mut self) {
+        // After a panic a destructor may find its state half changed, and a second panic would end all tests of the process.
+        if !std::thread::panicking() {
+            self.0.0.scheduler.end();
+        }
+    }
+}
+
+impl World {
     /// Makes a host name resolve to an address from now on.
     pub fn set_name(&self, host: &str, address: IpAddr) {
         let mut names = self.0.names.borrow_mut();
@@ -155,12 +179,12 @@ impl Simulation {
         self.0.frames.cut(from, to);
     }
 
-    /// Takes back a [`Simulation::cut`].
+    /// Takes back a [`World::cut`].
     pub fn mend(&self, from: IpAddr, to: IpAddr) {
         self.0.frames.mend(from, to);
     }
 
-    /// Takes back every [`Simulation::cut`].
+    /// Takes back every [`World::cut`].
     pub fn mend_all(&self) {
         self.0.frames.mend_all();
     }
@@ -179,7 +203,7 @@ impl Simulation {
 /// One simulated process and its disk.
 #[derive(Clone)]
 pub struct Node {
-    world: Rc<World>,
+    world: Rc<WorldState>,
     state: Rc<NodeState>,
 }
 
@@ -255,6 +279,12 @@ impl Node {
         self.state.reason.borrow().clone()
     }
 
+    /// How many other handles refer to it: clones, and every [`Env`], file and port. With none left, nothing that it ran is
+    /// kept alive through them.
+    pub fn other_handles(&self) -> usize {
+        Rc::strong_count(&self.state) - 1
+    }
+
     /// Power loss: the node stops and its tasks are gone. Gives what the disk kept: all that was synced and, sector by
     /// sector, some of the rest.
     pub fn crash(&self) -> Disk {
@@ -280,7 +310,7 @@ impl Node {
 /// One core of a simulated node.
 #[derive(Clone)]
 pub struct Handle {
-    world: Rc<World>,
+    world: Rc<WorldState>,
     node: Rc<NodeState>,
 }
 

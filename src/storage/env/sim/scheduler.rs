@@ -66,6 +66,8 @@ pub(super) struct Scheduler {
     timers: RefCell<BTreeMap<(Duration, u64), Waker>>,
     next_timer: Cell<u64>,
     halted: RefCell<BTreeSet<u32>>,
+    /// The simulation is over, and takes no more tasks.
+    has_ended: Cell<bool>,
     /// Nodes that stand still, with their tasks that could run.
     paused: RefCell<BTreeMap<u32, Vec<Name>>>,
     /// The node whose task ran last, or runs.
@@ -86,6 +88,7 @@ impl Scheduler {
             timers: RefCell::default(),
             next_timer: Cell::new(0),
             halted: RefCell::default(),
+            has_ended: Cell::new(false),
             paused: RefCell::default(),
             running: Cell::new(0),
             steps: Cell::new(0),
@@ -134,7 +137,18 @@ impl Scheduler {
     /// Drops all tasks of a node.
     pub(super) fn remove_node(&self, node: u32) {
         self.halt_node(node);
-        let of_node = |(place, entry): (usize, &Entry)| (entry.node == node).then_some((entry.id, place));
+        self.remove_tasks(|of| of == node);
+    }
+
+    /// Drops the tasks of all nodes, and any that are spawned later.
+    pub(super) fn end(&self) {
+        self.has_ended.set(true);
+        self.remove_tasks(|_| true);
+    }
+
+    /// Drops the tasks of some nodes, oldest first.
+    fn remove_tasks(&self, is_gone: impl Fn(u32) -> bool) {
+        let of_node = |(place, entry): (usize, &Entry)| is_gone(entry.node).then_some((entry.id, place));
         let mut gone: Vec<(u64, usize)> = self.tasks.borrow().iter().filter_map(of_node).collect();
         gone.sort_unstable();
         for (_, place) in gone {
@@ -213,7 +227,7 @@ impl Scheduler {
 
     pub(super) fn spawn<T: 'static>(self: &Scheduler, node: u32, halted: bool, future: BoxedLocal<T>) -> Task<T> {
         let slot = Rc::new(RefCell::new(Slot::<T> { outcome: None, waiter: None, cancelled: false }));
-        if halted {
+        if halted || self.has_ended.get() {
             // Nothing of a halted node runs on; the task just never ends.
             return Task { slot: Some(slot), waker: None };
         }

@@ -23,6 +23,22 @@ fn does_what_the_real_one_does() {
     }
 }
 
+#[test]
+fn the_end_of_a_simulation_drops_its_tasks_and_later_ones() {
+    let simulation = Simulation::new(1);
+    let node = simulation.node(Disk::new());
+    let spawn = || {
+        let env = node.env();
+        node.env().spawn(TaskClass::Query, async move { env.sleep(Duration::from_secs(1)).await }).detach();
+    };
+    spawn();
+    assert_eq!(node.other_handles(), 1);
+    drop(simulation);
+    assert_eq!(node.other_handles(), 0);
+    spawn();
+    assert_eq!(node.other_handles(), 0);
+}
+
 /// Several cores of two nodes passing messages and writing files; the digest of all that happened.
 fn some_history(seed: u64) -> u64 {
     let simulation = Simulation::new(seed);

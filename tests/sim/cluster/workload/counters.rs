@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn a_counter_that_is_too_low_or_too_high_is_caught() {
         for (value, violations) in [(2, 1), (3, 0), (5, 0), (6, 1)] {
-            let trace = Trace::new(Simulation::new(1));
+            let trace = Trace::new(Simulation::new(1).clone());
             Counter { possible: Cell::new(5), ..Counter::default() }.check(value, 3, &trace);
             assert_eq!(trace.take().1.len(), violations, "{value}");
         }
