@@ -48,6 +48,8 @@ pub struct Login {
 pub enum Identity {
     /// The node has no passwords.
     NotRequired,
+    /// The same, and the command acts as the role that `--user` names.
+    Name(HeaderValue),
     /// It has, and the command knows none.
     Anonymous,
     Password(HeaderValue),
@@ -59,7 +61,7 @@ impl Identity {
     pub fn header(&self) -> Option<&HeaderValue> {
         match self {
             Identity::NotRequired | Identity::Anonymous => None,
-            Identity::Password(header) | Identity::Token(header) => Some(header),
+            Identity::Name(header) | Identity::Password(header) | Identity::Token(header) => Some(header),
         }
     }
 }
@@ -85,7 +87,10 @@ impl Endpoint {
         };
         let identity = match ask(&Identity::Anonymous)? {
             // A node of an earlier release has no such route.
-            (status, answer) if answer["required"] != true && status != 401 => Identity::NotRequired,
+            (status, answer) if answer["required"] != true && status != 401 => match &self.login.user {
+                Some(user) => Identity::Name(basic_header(user, "")?),
+                None => Identity::NotRequired,
+            },
             _ => self.choose(ask)?,
         };
         Ok(self.login.identity.get_or_init(|| identity))
@@ -136,11 +141,15 @@ impl Endpoint {
 }
 
 fn basic(user: &str, password: &str) -> Result<Identity> {
+    basic_header(user, password).map(Identity::Password)
+}
+
+fn basic_header(user: &str, password: &str) -> Result<HeaderValue> {
     if user.contains(':') {
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "a user name with a colon cannot be sent over HTTP")
             .with_hint("Get a token with POST /login, and give it with --token-file."));
     }
-    header(format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))).map(Identity::Password)
+    header(format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
 }
 
 fn bearer(token: &str) -> Result<Identity> {

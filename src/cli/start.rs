@@ -14,8 +14,8 @@ Start a node and serve until Ctrl-C or SIGTERM.
 A node runs one shard per core. Each setting can be given as a flag (--pg-port 5433), as an environment variable \
 (DISTDB_PG_PORT=5433) or in a TOML file (pg_port = 5433); flags override variables, and variables override the file. \
 On shutdown, clients get 5 seconds to finish their transactions; a second signal stops the node at once. \
-Without a password, a node serves clients on loopback only and treats every user as a superuser. DISTDB_PASSWORD or --password-file \
-sets the password of the administrator distdb; from then on every client authenticates, and --listen may serve other machines.
+Without a password, a node serves clients on loopback only: a client acts as the role that it names, or else as the administrator. \
+DISTDB_PASSWORD or --password-file sets the password of the administrator distdb; from then on every client authenticates, and --listen may serve other machines.
 
 To bootstrap a cluster, start each node with an empty data directory and the same --join list, which names all of them. \
 A list that names only the node itself gives a cluster of one, also from the data directory of a single node. More nodes can join later with a token \

@@ -58,8 +58,8 @@ impl DriverOptions {
         }
     }
 
-    /// Has all calls made as this role. A cluster with credentials requires it, besides the certificate; others ignore it. A
-    /// router needs none, because it passes on that of each client.
+    /// Has all calls made as this role. A cluster with credentials requires it, besides the certificate. For others the
+    /// password may be empty. A router needs none, because it passes on that of each client.
     pub fn with_password(self, role: &str, password: &str) -> DriverOptions {
         DriverOptions { login: Some((role.into(), password.into())), ..self }
     }

@@ -18,7 +18,7 @@ use crate::{
     base::{features::Feature, ids::RoleId, sqlstate::SqlState, text::shorten},
     catalog::{ADMINISTRATOR_NAME, Catalog, Object, Privileges, Role, Table, Verifier},
     error::{Error, Result},
-    sql::access::password_verifier,
+    sql::{access::password_verifier, names::cut},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -131,18 +131,37 @@ impl Access<'_> {
         self.log_in(&credentials, credentials.verifier.matches(password), remote)
     }
 
+    /// Logs a client in by its name alone, for a node without passwords. A name that is no role means the administrator.
+    /// `None` if the client has sent a secret and the role has a password, so that the two must be compared.
+    pub fn trust(self, user: &str, has_secret: bool, remote: &str) -> Result<Option<Principal>> {
+        // CREATE ROLE has cut a long name in the same way.
+        let name = cut(user.into());
+        self.with_catalog(|catalog| {
+            let (role, verifier) = match catalog.roles().named(&name) {
+                Some(role) if has_secret && role.verifier.is_some() => return Ok(None),
+                Some(role) if !role.can_log_in => return Err(Refusal::NoLogin.error(&name)),
+                Some(role) => (role.id, role.verifier.clone()),
+                None => (RoleId::ADMINISTRATOR, None),
+            };
+            Ok(Some(Principal(Some(Arc::new(User { role, name, remote: remote.into(), verifier, is_proven: false })))))
+        })
+    }
+
     /// The user of a token that an earlier login has got, if that login is still valid. Nothing is recorded.
     pub fn resume(self, credentials: &Credentials, remote: &str) -> Option<Principal> {
         let role = self.with_catalog(|catalog| catalog.roles().named(&credentials.user).map(|role| role.id))?;
         Some(principal_of(role, credentials, remote)).filter(|principal| self.is_current(principal))
     }
 
-    /// Whether it could log in again with the same password.
+    /// Whether the same name and password would give the same role again.
     pub fn is_current(self, principal: &Principal) -> bool {
         let Some(user) = &principal.0 else { return !self.is_enabled() };
-        self.with_catalog(|catalog| {
-            let role = catalog.roles().get(user.role).filter(|role| role.name == user.name);
-            role.is_some_and(|role| self.refusal(role, Some(&user.verifier)).is_none())
+        self.with_catalog(|catalog| match catalog.roles().named(&user.name) {
+            _ if !user.is_proven && catalog.roles().require_authentication() => false,
+            None => user.role == RoleId::ADMINISTRATOR,
+            Some(role) if role.id != user.role => false,
+            Some(role) if user.is_proven => self.refusal(role, user.verifier.as_ref()).is_none(),
+            Some(role) => role.can_log_in && role.verifier == user.verifier,
         })
     }
 
@@ -243,7 +262,7 @@ impl Access<'_> {
 
 fn principal_of(role: RoleId, credentials: &Credentials, remote: &str) -> Principal {
     let Credentials { verifier, user: name } = credentials.clone();
-    Principal(Some(Arc::new(User { role, name, remote: remote.into(), verifier })))
+    Principal(Some(Arc::new(User { role, name, remote: remote.into(), verifier: Some(verifier), is_proven: true })))
 }
 
 /// A request opens no session, so CONNECT is checked here.

@@ -84,7 +84,7 @@ pub use state::{
 pub use verify::{Finding, FindingKind, VerifyScope, VerifyStep};
 
 // What the doors need of the rows below.
-pub use crate::catalog::{Privileges, Verifier};
+pub use crate::catalog::{ADMINISTRATOR_NAME, Privileges, Verifier};
 pub use crate::kv::quorum::Consistency;
 pub use crate::shard::Inbox;
 pub use crate::sql::{
@@ -241,7 +241,8 @@ impl Coordinator {
         stored.iter().rfind(|setting| setting.name == REQUIRE_TLS).is_some_and(|setting| setting.value == "on")
     }
 
-    /// Begins a session of the administrator under any name, or says why it may not: 3D000 for an unknown database, 22023 for a bad setting.
+    /// Begins a session without a login: of the role that `startup` names, or else of the administrator. Fails with 3D000 for an
+    /// unknown database, and with 22023 for a bad setting.
     pub fn open_session(&self, startup: Startup) -> Result<Session> {
         self.open_session_as(&Principal::trusted(), startup)
     }

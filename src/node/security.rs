@@ -111,7 +111,7 @@ pub fn announce(config: &NodeConfig, shards: u16, cpus: &crate::config::Cpus) {
         tracing::info!("the console is at https://{http}/");
         " -U distdb"
     } else {
-        tracing::warn!("no client authentication: every user is a superuser, and clients are served on loopback only");
+        tracing::warn!("no password is set: clients are served on loopback only, and need not authenticate");
         tracing::info!("the console is at http://{http}/");
         ""
     };

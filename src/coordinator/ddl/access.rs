@@ -1,10 +1,10 @@
 //! Roles, owners and grants, and the audit record of every DDL statement.
 
 use crate::{
-    base::{boxed::boxed, features::Feature},
-    catalog::{Catalog, Object, Privileges, Verifier},
+    base::{boxed::boxed, features::Feature, sqlstate::SqlState},
+    catalog::{ADMINISTRATOR_NAME, Catalog, Object, Privileges, Verifier},
     coordinator::{execution::Execution, state::access::audit::AuditKind},
-    error::Result,
+    error::{Error, Result},
     sql::{
         access, define::Define, edit::dependent_indexes::of_dropped_configurations, parse::Parsed,
         syntax::access::AccessStatement,
@@ -23,6 +23,11 @@ pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStat
     let (catalog, shared) = (connection.catalog(), &*connection);
     let work = || shared.with_scope(&catalog, |scope| access::apply(statement, &catalog, scope, Some(salt)));
     let applied = shared.preemptible().run(work).await?;
+    if connection.login.give_up_alias(&mut connection.settings, &applied.catalog) {
+        let message = format!("this session goes on as the administrator \"{ADMINISTRATOR_NAME}\"");
+        let detail = "Its user name now means a role, and other sessions under that name act as that role.";
+        connection.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, message).with_detail(detail));
+    }
     let changed = applied.catalog.tables_changed_since(&catalog);
     let stale = of_dropped_configurations(&catalog, &applied.catalog);
     super::catalog_edit::install(execution, &catalog, applied.catalog, &changed).await?;

@@ -109,9 +109,7 @@ pub struct Connection {
 impl Connection {
     /// Fails with 3D000 for an unknown database and with 22023 for a bad setting.
     pub fn open(core: Rc<Core>, principal: &Principal, mut startup: Startup) -> Result<Connection> {
-        if let Some(user) = &principal.0 {
-            (startup.user, startup.remote) = (user.name.clone(), user.remote.clone());
-        }
+        principal.fill_in(&mut startup.user, &mut startup.remote);
         let catalog = core.shard.catalog();
         let replaced = super::pg_dump::replace_template(&mut startup, &catalog);
         let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
@@ -120,24 +118,24 @@ impl Connection {
             let hint = "Name a database when you connect. The default one is \"distdb\".";
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message).with_hint(hint));
         };
-        catalog.require(principal.role(), Object::Database(database.id), Privileges::CONNECT)?;
+        let login = Login::new(principal.role(), startup.user, startup.remote);
+        let role = login.role(&catalog);
+        catalog.require(role, Object::Database(database.id), Privileges::CONNECT)?;
         let connections_max = core.sessions_max.get().map(|of_core| of_core * usize::from(core.shard.count()));
-        let given = (startup.user.as_str(), startup.remote.as_str(), &startup.parameters[..]);
-        let parameters = super::settings::stored::with_stored_settings(given, &catalog, principal.role(), database);
-        let (mut settings, warning) = Settings::from_startup(&parameters, &startup.user, connections_max)?;
+        let given = (login.remote.as_str(), &startup.parameters[..]);
+        let parameters = super::settings::stored::with_stored_settings(given, &catalog, role, database);
+        let (mut settings, warning) = Settings::from_startup(&parameters, &login.name, connections_max)?;
         let locale = database.locale.iter().flat_map(|it| [("lc_collate", &it.collate), ("lc_ctype", &it.ctype)]);
         locale.for_each(|(name, value)| settings.show_as(name, value));
         settings.show_as("port", &core.pg_port.get().to_string());
-        let login = Login { role: principal.role(), name: startup.user, remote: startup.remote };
         settings.role().map_or(Ok(()), |role| login.check_setting(&settings, &catalog, "role", role))?;
-        let is_superuser = catalog.roles().is_superuser(login.role);
+        let is_superuser = catalog.roles().is_superuser(role);
         startup
             .parameters
             .iter()
             .try_for_each(|(name, _)| sql::settings::check_permitted_in_session(name, is_superuser))?;
         let (cancel, secret) = (Rc::new(Cancel::default()), core.shard.env().random_u64() as i32);
-        let client =
-            Client { role: login.role, user: login.name.clone(), database: database.id, remote: login.remote.clone() };
+        let client = Client { role, user: login.name.clone(), database: database.id, remote: login.remote.clone() };
         let activity = core.register_session(secret, &cancel, client)?;
         let process_id = activity.process_id;
         let mut connection = Connection {
@@ -170,7 +168,7 @@ impl Connection {
             statement_storages: BTreeSet::new(),
             core,
         };
-        if let Some(role) = catalog.roles().get(principal.role()).filter(|role| role.id != RoleId::ADMINISTRATOR) {
+        if let Some(role) = catalog.roles().get(role).filter(|role| role.id != RoleId::ADMINISTRATOR) {
             connection.core.access.borrow().enter(process_id, role)?;
         }
         connection.show_superuser();
@@ -191,7 +189,7 @@ impl Connection {
 
     /// The role that it logged in as.
     pub(super) fn login_role(&self) -> RoleId {
-        self.login.role
+        self.login.last_role()
     }
 
     /// Enters or leaves a SECURITY DEFINER function; gives the definer so far.
@@ -583,7 +581,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        if self.login.role != RoleId::ADMINISTRATOR {
+        if self.login_role() != RoleId::ADMINISTRATOR {
             self.core.access.borrow().leave(self.process_id);
         }
         self.temporary.close(self.core.shard.temporary_storages());

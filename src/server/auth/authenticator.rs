@@ -1,4 +1,4 @@
-//! Checks passwords and tokens for one listener of one core.
+//! Checks names, passwords and tokens for one listener of one core.
 
 use super::{
     Remote, Security,
@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
-    coordinator::{Coordinator, Principal},
+    coordinator::{ADMINISTRATOR_NAME, Coordinator, Principal},
     env::Env,
     error::{Error, Result},
 };
@@ -32,6 +32,16 @@ pub(in crate::server) enum Proof<'a> {
     Token(&'a [u8]),
 }
 
+impl Proof<'_> {
+    /// Whether it may name a role other than the administrator. Another program's bearer token names no role.
+    pub fn may_name_other_role(self) -> bool {
+        match self {
+            Proof::Password { user, .. } => user != ADMINISTRATOR_NAME,
+            Proof::Token(text) => Token::parse(text).is_some_and(|token| token.user != ADMINISTRATOR_NAME),
+        }
+    }
+}
+
 /// A proof that was accepted. It holds for as long as [`Authenticator::is_current`] says.
 #[derive(Clone)]
 pub(in crate::server) struct Login {
@@ -52,6 +62,25 @@ impl Authenticator {
         Authenticator { env: env.clone(), security, logins: RefCell::default(), key: OnceCell::new() }
     }
 
+    /// Logs a client of a node without passwords in by its name, or fails with 28000. `None`: a password must be checked.
+    ///
+    /// A secret that a client has sent is compared with its role's password, if that has one. It keeps nobody out, since the
+    /// client could send none. But a client that is told of no error would take a wrong password for the right one.
+    pub async fn trust(
+        &self,
+        coordinator: &Coordinator,
+        remote: &Remote,
+        user: &str,
+        has_secret: bool,
+    ) -> Result<Option<Principal>> {
+        let is_required = || self.security.is_required(Some(coordinator));
+        // A role that this node has missed would pass for the administrator.
+        if user != ADMINISTRATOR_NAME && !is_required() {
+            coordinator.access().refresh().await;
+        }
+        if is_required() { Ok(None) } else { coordinator.access().trust(user, has_secret, &remote.name) }
+    }
+
     /// Fails with 28P01 or 28000 if the proof is not accepted, and with 53300 after too many failures.
     pub async fn log_in(&self, coordinator: &Coordinator, remote: &Remote, proof: Proof<'_>) -> Result<Login> {
         let access = coordinator.access();
@@ -64,6 +93,9 @@ impl Authenticator {
         };
         if user.len() + secret.len() > PROOF_BYTES_MAX {
             return Err(Error::new(SqlState::INVALID_PASSWORD, "the user name or the password is too long"));
+        }
+        if let Some(principal) = self.trust(coordinator, remote, &user, !secret.is_empty()).await? {
+            return Ok(Login { principal, token: None });
         }
         let key = self.hash(token.is_some(), &user, secret);
         let known = || {

@@ -1,7 +1,7 @@
 //! Authentication, for all listeners. Roles, privileges and the audit log are the coordinator's.
 //!
 //! [`Security`] is what the cores of a node share: whether credentials are required, the certificate, and the counts of failed
-//! logins. Each listener has an [`Authenticator`], which turns passwords and tokens into principals.
+//! logins. Each listener has an [`Authenticator`], which turns names, passwords and tokens into principals.
 //!
 //! Invariants: once credentials are required they stay required; a password is compared only in a turn that [`throttle`] has
 //! granted, unless the same client has already proven that very password; secrets are compared in constant time.

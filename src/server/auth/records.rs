@@ -36,7 +36,7 @@ pub(in crate::server) async fn check_change(
     namespace: &str,
     change: RecordChange<'_>,
 ) -> Result<()> {
-    if !coordinator.access().is_enabled() {
+    if coordinator.access().is_administrator(principal) {
         return coordinator.access().check_writable(principal, namespace);
     }
     let is_delete = matches!(change, RecordChange::Write { value: None, .. });

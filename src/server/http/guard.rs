@@ -51,22 +51,22 @@ impl Guard {
         self.proven.borrow().as_ref().map(|(_, login)| login.clone())
     }
 
-    /// Who makes a request that its route accepts. `None`: credentials are required, and the route is open.
+    /// Who makes a request that its route accepts. `None`: the route is open, and the client is not known.
     pub async fn admit(&self, context: &Context, route: &Route, head: &Parts) -> Result<Option<Principal>, Response> {
         let coordinator = context.coordinator_for_logins();
         let is_required = context.authenticator.security.is_required(coordinator.as_ref().ok());
         let checked = route.access.check(&head.headers, is_required, self.tls.is_some());
         checked.map_err(|error| Response::error(StatusCode::FORBIDDEN, &error))?;
-        if !is_required {
-            return Ok(Some(Principal::trusted()));
-        }
         let (header, is_login) =
             (head.headers.get(AUTHORIZATION), route.method == Method::POST && route.path == LOGIN_PATH);
+        if !is_required && (header.is_none() || is_login) {
+            return Ok(Some(Principal::trusted()));
+        }
         if self.tls.is_none() && !self.remote.is_local {
             return refuse_plain(route, head, header.is_some() || is_login).map_or(Ok(None), Err);
         }
         let principal = match header.filter(|_| !is_login) {
-            Some(header) => self.authenticate(context, coordinator.as_ref(), header.as_bytes()).await,
+            Some(header) => self.authenticate(context, coordinator.as_ref(), header.as_bytes(), is_required).await,
             None if route.level == Level::Open => return Ok(None),
             None => Err(no_credentials()),
         };
@@ -77,8 +77,10 @@ impl Guard {
             }
             Err(error) => return Err(refusal(error, &head.headers)),
         };
-        self.stranger.take();
-        // Without a coordinator, only the control token gets here.
+        if is_required {
+            self.stranger.take();
+        }
+        // Without a coordinator, only the administrator gets here.
         if let (Level::Administrator, Ok(coordinator)) = (route.level, &coordinator) {
             let action =
                 format!("{} {}", route.method, shorten(head.uri.path_and_query().map_or("", |it| it.as_str())));
@@ -98,6 +100,7 @@ impl Guard {
         context: &Context,
         coordinator: Result<&Coordinator, &Error>,
         header: &[u8],
+        is_required: bool,
     ) -> Result<Principal> {
         let authenticator = &context.authenticator;
         if let (Some((proven, login)), Ok(coordinator)) = (&*self.proven.borrow(), coordinator)
@@ -120,7 +123,12 @@ impl Guard {
             let pair = decoded.as_deref().and_then(|bytes| str::from_utf8(bytes).ok()?.split_once(':'));
             pair.map(|(user, password)| Proof::Password { user, password }).ok_or_else(bad_header)?
         };
-        let login = Box::pin(authenticator.log_in(coordinator.map_err(not_serving)?, &self.remote, proof)).await?;
+        // That needs no catalog, so it works on a node that is starting.
+        if !is_required && !proof.may_name_other_role() {
+            return Ok(Principal::trusted());
+        }
+        let coordinator = coordinator.map_err(|error| if is_required { not_serving(error) } else { error.clone() })?;
+        let login = Box::pin(authenticator.log_in(coordinator, &self.remote, proof)).await?;
         self.proven.replace(Some((header.to_vec(), login.clone())));
         Ok(login.principal)
     }

@@ -25,7 +25,7 @@ pub(super) struct Group {
     pub openapi: &'static str,
 }
 
-/// Who may call a route of a node that has credentials.
+/// Who may call a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Level {

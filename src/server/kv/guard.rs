@@ -13,7 +13,7 @@ use subtle::ConstantTimeEq;
 /// Drivers whose logins are remembered.
 const DRIVERS_MAX: usize = 4096;
 
-/// A user and password that a driver has proven.
+/// A user and password that were accepted from a driver.
 struct Proven {
     user: Vec<u8>,
     password: Vec<u8>,
@@ -50,10 +50,10 @@ impl Guard {
 
     /// The same if no password has to be verified.
     pub fn recognize(&self, coordinator: &Coordinator, shown: Option<&kv::Login>) -> Option<Principal> {
-        if !self.authenticator.security.is_required(Some(coordinator)) {
-            return Some(Principal::trusted());
-        }
-        let (shown, all) = (shown?, self.proven.borrow());
+        let Some(shown) = shown else {
+            return (!self.authenticator.security.is_required(Some(coordinator))).then(Principal::trusted);
+        };
+        let all = self.proven.borrow();
         let proven = all.get(&shown.driver)?;
         let is_same = bool::from(proven.user.ct_eq(&shown.user) & proven.password.ct_eq(&shown.password));
         (is_same && self.authenticator.is_current(coordinator, &proven.login)).then(|| proven.login.principal.clone())

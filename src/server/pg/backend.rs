@@ -36,9 +36,13 @@ pub(super) trait Sessions {
     fn tls(&self) -> Option<Arc<Tls>> {
         None
     }
-    /// What checks passwords, if clients must have one.
-    fn authentication(&self) -> Option<(&Authenticator, &Coordinator)> {
+    /// What logs clients in, once the roles are known.
+    fn logins(&self) -> Option<(&Authenticator, &Coordinator)> {
         None
+    }
+    /// The same, if clients must have a password.
+    fn authentication(&self) -> Option<(&Authenticator, &Coordinator)> {
+        self.logins().filter(|(authenticator, coordinator)| authenticator.security.is_required(Some(coordinator)))
     }
     /// Whether this client must encrypt a TCP connection.
     fn requires_tls(&self, _startup: &Startup) -> bool {

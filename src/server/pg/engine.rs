@@ -35,9 +35,8 @@ impl Sessions for Engine {
         self.authenticator.security.tls()
     }
 
-    fn authentication(&self) -> Option<(&Authenticator, &Coordinator)> {
-        let Engine { coordinator, authenticator } = self;
-        authenticator.security.is_required(Some(coordinator)).then_some((authenticator, coordinator))
+    fn logins(&self) -> Option<(&Authenticator, &Coordinator)> {
+        Some((&self.authenticator, &self.coordinator))
     }
 
     fn requires_tls(&self, startup: &Startup) -> bool {

@@ -63,10 +63,10 @@ where
         false => Ok(()),
     };
     check_tls()?;
-    let principal = match sessions.authentication() {
-        Some(authentication) => {
+    let principal = match sessions.logins() {
+        Some(logins) => {
             let end_point = tls.as_deref().and_then(Tls::end_point);
-            Box::pin(sasl::authenticate(connection, authentication, (remote, &startup.user), end_point)).await?
+            Box::pin(sasl::authenticate(connection, logins, (remote, &startup.user), end_point)).await?
         }
         None => Principal::trusted(),
     };
@@ -125,7 +125,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     C: Sessions,
 {
-    // Without passwords every client is a superuser, so a reserve would help nobody.
+    // Without passwords any client can call itself the administrator, so a reserve would not stay free.
     let may_use_reserve = sessions.authentication().is_some_and(|(_, it)| it.access().is_administrator(principal));
     let admission = connection.shared.admit(may_use_reserve)?;
     let mut backend = sessions.open_session(principal, startup)?;

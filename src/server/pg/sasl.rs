@@ -19,13 +19,17 @@ const OFFER: i32 = 10;
 const CONTINUE: i32 = 11;
 const FINAL: i32 = 12;
 
-/// Runs the exchange. An unknown user has made-up credentials, so it goes and ends as with a wrong password.
+/// Runs the exchange, if the node has passwords. An unknown user has made-up credentials, so it goes and ends as with a wrong
+/// password.
 pub(super) async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<S>,
     (authenticator, coordinator): (&Authenticator, &Coordinator),
     (remote, user): (&Remote, &str),
     end_point: Option<&[u8]>,
 ) -> Result<Principal, Failure> {
+    if let Some(principal) = authenticator.trust(coordinator, remote, user, false).await.map_err(Failure::Fatal)? {
+        return Ok(principal);
+    }
     let access = coordinator.access();
     let offer: String = scram::mechanisms(end_point).iter().flat_map(|name| [*name, "\0"]).chain(["\0"]).collect();
     let first = ask(connection, OFFER, &offer).await?;

@@ -121,8 +121,6 @@ fn set_options(edit: &mut Edit<'_>, role: &mut Role, options: &RoleOptions) -> R
             role.verifier = password_verifier(text, &salt)?;
             if role.verifier.is_none() {
                 edit.notice("empty string is not a valid password, clearing password".into());
-            } else if role.id != RoleId::ADMINISTRATOR && !edit.catalog.roles().require_authentication() {
-                edit.notice(format!("passwords are not checked until role \"{ADMINISTRATOR_NAME}\" has one"));
             }
         }
         (None, _) | (_, None) => {}

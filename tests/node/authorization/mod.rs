@@ -5,6 +5,7 @@ mod callers;
 mod connections;
 mod logins;
 mod matrix;
+mod names;
 mod operations;
 mod policies;
 mod records;

@@ -5,7 +5,7 @@ use super::{
     tests::{plan, with_table, with_table_of},
     *,
 };
-use distdb::{node::client::run_script, txn::Broken};
+use distdb::{coordinator::Startup, node::client::run_script, txn::Broken};
 
 const TABLE: &str = "DROP TABLE IF EXISTS d, fresh; CREATE TABLE d (id INT PRIMARY KEY, a INT); CREATE INDEX d_a ON d (a); \
                      INSERT INTO d SELECT g, g FROM generate_series(1, 20) g";
@@ -22,10 +22,17 @@ async fn after_missing(scenario: &Scenario, change: &str, query: &str) -> String
 
 /// The same after a script of the writer and one of the reader.
 async fn after_missing_with(scenario: &Scenario, setup: (&str, &str), change: &str, query: &str) -> String {
+    after_missing_as(scenario, "distdb", setup, change, query).await
+}
+
+/// The same for a reader with this user name.
+async fn after_missing_as(scenario: &Scenario, user: &str, setup: (&str, &str), change: &str, query: &str) -> String {
     let Scenario { env, machines, .. } = scenario;
     env.sleep(BALANCED).await;
     let (others, stale) = (&machines.all[..2], &machines.all[2]);
-    let (writer, reader) = (&mut session(&others[0]), &mut session(stale));
+    let startup = Startup { user: user.into(), database: "distdb".into(), ..Startup::default() };
+    let reader = &mut stale.door(0).expect("it serves").coordinator.open_session(startup).unwrap();
+    let writer = &mut session(&others[0]);
     ask(writer, setup.0).await.unwrap();
     ask(reader, setup.1).await.unwrap();
     for other in others {
@@ -108,6 +115,24 @@ fn a_node_that_missed_a_revocation_shows_no_row() {
         let mut answers = after_missing_revocations(&scenario, &cases).await;
         assert!(answers.pop().is_some_and(|error| error.contains("permission denied")));
         assert_eq!(answers, [NO_ROW; 5]);
+    });
+}
+
+#[test]
+fn a_node_that_missed_a_new_role_does_not_take_it_for_the_administrator() {
+    with_table(|scenario| async move {
+        scenario.env.sleep(BALANCED).await;
+        ask(&mut session(&scenario.machines.all[0]), "CREATE ROLE clerk; CREATE ROLE team").await.unwrap();
+        let setup = (&*format!("{GUARDED}; GRANT ALL ON d TO PUBLIC"), "RESET ROLE");
+        for (user, role, query, expected) in [
+            ("ann", "ann", ALL_ROWS, NO_ROW),
+            ("bob", "bob", BY_KEY, NO_ROW),
+            ("cid", "cid", "DELETE FROM d WHERE id = 7", "DELETE 0"),
+            ("dan", "other", BY_KEY, "Int4(7)\nSELECT 1"),
+        ] {
+            let change = format!("CREATE USER {role}");
+            assert_eq!(after_missing_as(&scenario, user, setup, &change, query).await, expected, "{query} as {user}");
+        }
     });
 }
 

@@ -103,6 +103,15 @@ def test_none_is_not_the_key_null(client):
     assert client.table("words").get("null")
 
 
+def test_a_user_name_means_its_role_without_passwords(tmp_path):
+    with Node(small(tmp_path)) as node:
+        Client(node).execute("CREATE TABLE t AS SELECT 7 a; CREATE USER app PASSWORD 'pw'")
+        for options, expected in [({}, "42501"), ({"password": "pw"}, "42501"), ({"password": "x"}, "28P01")]:
+            with pytest.raises(Error, match=expected):
+                Client(node.url, user="app", **options).select("t")
+        assert Client(node.url, user="other").select("t") == [{"a": 7}]
+
+
 def test_credentials_tls_and_a_restart(tmp_path):
     (tmp_path / "secret").write_text("sésame\n")
     node = Node(small(tmp_path, password_file=tmp_path / "secret"))

@@ -91,7 +91,7 @@ impl<'a> ReplicationCommands<'a> {
     /// Lets a new session take them, or fails with 42501.
     pub fn enable(session: &mut Session) -> Result<()> {
         let connection = &session.connection;
-        require_replication(&connection.catalog(), connection.login.role)
+        require_replication(&connection.catalog(), connection.login.last_role())
             .inspect_err(|error| connection.core.audit(&connection.event(AuditKind::Denied, error.message())))?;
         connection.activity.is_replication.set(true);
         session.connection.settings.show_as(REPLICATION_CONNECTION, "on");
@@ -136,12 +136,14 @@ fn begin(session: &mut Session, command: &Command, text: &str) -> Result<()> {
     session.check_serving()?;
     session.check_not_failed(&Parsed::empty())?;
     let Connection { core, cancel, login, activity, database, .. } = &session.connection;
-    require_replication(&core.shard.catalog(), login.role)?;
+    let catalog = core.shard.catalog();
+    let role = login.role(&catalog);
+    require_replication(&catalog, role)?;
     cancel.begin();
     (session.began, session.rows_in_run, session.running_portal) = (core.shard.env().now(), 0, None);
     // The totals go by the command's name, since slots and positions differ each time.
     let name = name_of(command);
-    let key = StatementKey { role: login.role, database: *database, query_id: fingerprint(name, Constants::All) };
+    let key = StatementKey { role, database: *database, query_id: fingerprint(name, Constants::All) };
     let entry = core.activity.statements.entry(key, || name.to_owned());
     let text = cut_to_bytes(text, SHOWN_BYTES_MAX);
     activity.begin_statement(Rc::new(Running { text: text.into(), entry }), session.began);

@@ -76,7 +76,13 @@ impl ReplicationSender {
             pause: PAUSE_MIN,
             next_at: Duration::ZERO,
         };
-        Ok(ReplicationSender { shard, role: connection.login.role, cancel: connection.cancel.clone(), slot, rounds })
+        Ok(ReplicationSender {
+            shard,
+            role: connection.login.last_role(),
+            cancel: connection.cancel.clone(),
+            slot,
+            rounds,
+        })
     }
 
     /// The next CopyData messages, with their frames. It returns within a second, possibly with none, and the future may be

@@ -2,6 +2,9 @@
 //!
 //! SET ROLE and SET SESSION AUTHORIZATION are settings, so they follow transactions. What they name is looked up and checked again
 //! with every catalog: a session whose role was dropped, or whose membership was revoked, acts as [`RoleId::NOBODY`].
+//!
+//! Without passwords, a name that is no role is an alias of the administrator. It stops being one as soon as a role has that name,
+//! also for open sessions: see [`Login::role`] and [`Login::give_up_alias`].
 
 use crate::{
     base::{ids::RoleId, sqlstate::SqlState},
@@ -10,24 +13,26 @@ use crate::{
     error::{Error, Result},
     sql::access::{Actor, find_role},
 };
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 /// Somebody who has logged in, or who need not.
 #[derive(Clone, Debug)]
 pub struct Principal(pub(in crate::coordinator) Option<Arc<User>>);
 
-/// A role whose password was proven.
+/// A client that has given a user name.
 #[derive(Clone, Debug)]
 pub(in crate::coordinator) struct User {
     pub role: RoleId,
     pub name: String,
     pub remote: String,
-    /// The one that it was proven against.
-    pub verifier: Verifier,
+    /// That of the role, at the login.
+    pub verifier: Option<Verifier>,
+    /// Whether the client has shown the password. On a node without passwords its name is enough.
+    pub is_proven: bool,
 }
 
 impl Principal {
-    /// The library, the node's own jobs, and every client of a node without passwords. It acts as the administrator.
+    /// The administrator: the library, the node's own jobs, and a client that gives no name to a node without passwords.
     pub const fn trusted() -> Principal {
         Principal(None)
     }
@@ -51,6 +56,15 @@ impl Principal {
         self.0.as_ref().map_or(RoleId::ADMINISTRATOR, |user| user.role)
     }
 
+    /// Replaces what a listener has said of a new session. It may show the administrator under an alias.
+    pub(in crate::coordinator) fn fill_in(&self, name: &mut String, remote: &mut String) {
+        let Some(user) = &self.0 else { return };
+        remote.clone_from(&user.remote);
+        if user.role != RoleId::ADMINISTRATOR {
+            name.clone_from(&user.name);
+        }
+    }
+
     pub(in crate::coordinator) fn remote(&self) -> &str {
         self.0.as_ref().map_or("", |user| &user.remote)
     }
@@ -58,18 +72,54 @@ impl Principal {
 
 /// Whose session it is.
 pub struct Login {
-    pub role: RoleId,
-    /// As the client gave it. On a node without passwords it need not be that of a role.
+    role: Cell<RoleId>,
+    /// As the client gave it. It may be an alias of the administrator.
     pub name: String,
     pub remote: String,
 }
 
 impl Login {
+    pub fn new(role: RoleId, name: String, remote: String) -> Login {
+        Login { role: Cell::new(role), name, remote }
+    }
+
+    /// The role that the session belongs to. A session under an alias passes to a role of that name for good, because its client
+    /// may have connected before the role was created, or before this node had heard of it.
+    #[inline]
+    pub fn role(&self, catalog: &Catalog) -> RoleId {
+        if let Some(role) = self.owner_of_alias(catalog) {
+            self.role.set(role.id);
+        }
+        self.role.get()
+    }
+
+    /// What [`Login::role`] has last given.
+    pub fn last_role(&self) -> RoleId {
+        self.role.get()
+    }
+
+    /// Follows the session's own change of roles, and says whether that has given its alias to a role. The session then goes on as
+    /// the administrator, under that role's real name: a dump of all roles creates `postgres` first, and makes it a superuser next.
+    pub fn give_up_alias(&mut self, settings: &mut Settings, changed: &Catalog) -> bool {
+        let is_taken = self.owner_of_alias(changed).is_some();
+        if is_taken {
+            self.name = ADMINISTRATOR_NAME.into();
+            settings.show_as("session_authorization", ADMINISTRATOR_NAME);
+        }
+        is_taken
+    }
+
+    #[inline]
+    fn owner_of_alias<'c>(&self, catalog: &'c Catalog) -> Option<&'c Role> {
+        let has_alias = self.role.get() == RoleId::ADMINISTRATOR && self.name != ADMINISTRATOR_NAME;
+        if has_alias { catalog.roles().named(&self.name) } else { None }
+    }
+
     /// The roles of the session with these settings.
     pub fn actor<'a>(&'a self, settings: &'a Settings, catalog: &'a Catalog) -> Actor<'a> {
         let (session_role, session_name) = match settings.session_authorization() {
             name if name != self.name => self.switched(catalog, name, self.session_user(catalog, name)),
-            name => self.switched(catalog, name, catalog.roles().get(self.role).ok_or(())),
+            name => self.switched(catalog, name, catalog.roles().get(self.role(catalog)).ok_or(())),
         };
         let (role, name) = match settings.role() {
             Some(name) => self.switched(catalog, name, self.current_user(catalog, session_role, name)),
@@ -78,14 +128,17 @@ impl Login {
         Actor { role, name, session_role, session_name }
     }
 
-    /// Whether it is the administrator, who cannot lose a privilege, and has taken no other role.
+    /// Whether it is the administrator, who cannot lose a privilege, and has taken no other role. An alias can be lost.
     pub fn is_administrator(&self, settings: &Settings) -> bool {
-        self.role == RoleId::ADMINISTRATOR && settings.role().is_none() && settings.session_authorization() == self.name
+        self.name == ADMINISTRATOR_NAME && settings.role().is_none() && settings.session_authorization() == self.name
     }
 
-    /// On a node without passwords, the administrator is shown under the name that the client gave.
+    /// To a session under an alias, the administrator is shown under that name.
     pub fn shown_name<'a>(&'a self, catalog: &Catalog, role: &'a Role) -> &'a str {
-        self.switched::<()>(catalog, &self.name, Ok(role)).1
+        match self.role(catalog) {
+            RoleId::ADMINISTRATOR => self.switched::<()>(catalog, &self.name, Ok(role)).1,
+            _ => &role.name,
+        }
     }
 
     /// The id and the shown name of the role that `name` has led to.
@@ -110,8 +163,8 @@ impl Login {
     }
 
     fn session_user<'c>(&self, catalog: &'c Catalog, name: &str) -> Result<&'c Role> {
-        let role = self.find(catalog, name)?;
-        if role.id == self.role || catalog.roles().is_superuser(self.role) {
+        let (role, own) = (self.find(catalog, name)?, self.role(catalog));
+        if role.id == own || catalog.roles().is_superuser(own) {
             return Ok(role);
         }
         let message = format!("permission denied to set session authorization \"{name}\"");

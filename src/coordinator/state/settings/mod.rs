@@ -462,10 +462,10 @@ impl Settings {
         }
     }
 
-    /// Sets what a read-only setting shows, before the first report.
+    /// Sets what a read-only setting shows, or the user name that the session came with. Only that one has derived values.
     pub fn show_as(&mut self, name: &str, value: &str) {
         self.initial.insert(name.into(), value.into());
-        self.version += 1;
+        if name == SESSION_AUTHORIZATION { self.changed() } else { self.version += 1 }
     }
 
     /// RESET ALL. It leaves the modes of the transaction and the session's roles alone.

@@ -8,7 +8,7 @@ use crate::{
 /// The parameters that a session begins with, of which later ones win: the defaults of its database, the stored settings, and its
 /// own. Internal sessions, which have no address, get only their own.
 pub fn with_stored_settings(
-    (user, remote, own): (&str, &str, &[(String, String)]),
+    (remote, own): (&str, &[(String, String)]),
     catalog: &Catalog,
     role: RoleId,
     database: &Database,
@@ -17,11 +17,9 @@ pub fn with_stored_settings(
         return own.to_vec();
     }
     let roles = catalog.roles();
-    // Without passwords every client acts as the administrator, under the name that it has given.
-    let named = roles.named(user).map_or(role, |role| role.id);
     // A role that was dropped or revoked must not lock its former members out.
     let is_allowed = |name: &str| roles.named(name).is_some_and(|target| roles.is_member(role, target.id));
-    let stored = roles.settings_of(named, database.id).into_iter();
+    let stored = roles.settings_of(role, database.id).into_iter();
     let stored = stored.filter(|setting| setting.name != "role" || is_allowed(&setting.value));
     let stored = stored.map(|setting| (setting.name.clone(), setting.value.clone()));
     database.settings().into_iter().chain(stored).chain(own.iter().cloned()).collect()

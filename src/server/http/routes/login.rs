@@ -1,7 +1,7 @@
 //! Exchanges a password for a bearer token, and ends one.
 
 use crate::{
-    base::sqlstate::SqlState,
+    base::{ids::RoleId, sqlstate::SqlState},
     coordinator::Principal,
     error::{Error, Result},
     server::{
@@ -31,7 +31,7 @@ async fn status(request: Request) -> Result<Response> {
     let (is_required, principal) = (request.authenticator().security.is_required(None), request.principal().ok());
     Response::json(&json!({
         "required": is_required,
-        "user": principal.filter(|_| is_required).map(Principal::name),
+        "user": principal.filter(|it| is_required || it.role() != RoleId::ADMINISTRATOR).map(Principal::name),
         "admin": principal.is_some_and(|principal| is_administrator(&request, principal)),
     }))
 }
@@ -47,7 +47,7 @@ async fn log_in(request: Request) -> Result<Response> {
     let authenticator = request.authenticator();
     if !authenticator.security.is_required(None) {
         return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "this node has no credentials")
-            .with_hint("It serves every request from its own machine without a login."));
+            .with_hint("It gives no tokens. To act as a role, send its name with each request (curl -u USER:)."));
     }
     let coordinator = request.coordinator().map_err(|error| not_serving(&error))?;
     match authenticator.log_in(&coordinator, &request.guard().remote, Proof::Password { user, password }).await {

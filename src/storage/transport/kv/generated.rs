@@ -25,7 +25,7 @@ pub struct Request {
     /// A node that would have to forward a call with a key answers NotOwner instead.
     #[prost(bool, tag = "8")]
     pub direct: bool,
-    /// Ignored by a cluster without credentials. A router passes it on.
+    /// Optional for a cluster without credentials. A router passes it on.
     #[prost(message, optional, tag = "25")]
     pub login: ::core::option::Option<Login>,
     /// A WriteBatch only: the latest timestamp that the sessions of its writes have seen, or 0. With it, a last-write-wins namespace

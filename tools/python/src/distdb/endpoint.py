@@ -159,10 +159,10 @@ def authorization(options: ConnectionOptions) -> dict[str, str]:
             return {}
         case None, None, str(token) if token.strip().isprintable():
             return {"Authorization": f"Bearer {token.strip()}"}
-        case user, str(password), None if ":" not in (user or ""):
-            login = f"{user or 'distdb'}:{password}".encode()
+        case user, str() | None as password, None if ":" not in (user or ""):
+            login = f"{user or 'distdb'}:{password or ''}".encode()
             return {"Authorization": f"Basic {base64.b64encode(login).decode()}"}
-    raise invalid("these credentials cannot be sent", "Give a token alone, or a password and a user without a colon.")
+    raise invalid("these credentials cannot be sent", "Give a token alone, or a user without a colon and its password.")
 
 
 def is_loopback(host: str) -> bool:
