@@ -4,7 +4,7 @@
 //! URL reaches the whole cluster.
 
 use super::{
-    login::{DEFAULT_USER, Login},
+    login::Login,
     records,
     statements::{self, RunsSql, TextRows},
 };
@@ -56,8 +56,8 @@ impl Driver {
             let command = format!("distdb cert client --certs-dir {certs} --name {name}");
             format!("{error}\nhint: create the certificate with `{command}`, or choose another with &name=CLIENT")
         })?;
-        if let Some(password) = login.any_password()? {
-            options = options.with_password(login.user.as_deref().unwrap_or(DEFAULT_USER), password.as_str());
+        if let Some((user, password)) = login.credentials()? {
+            options = options.with_password(user, password.as_str());
         }
         Ok(Driver { addresses: addresses.into(), options, connected: OnceLock::new(), users: AtomicU64::new(0) })
     }

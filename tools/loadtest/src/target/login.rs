@@ -6,7 +6,7 @@ use std::{fmt::Display, path::PathBuf};
 use tokio_rustls::rustls::ClientConfig;
 
 /// The administrator, whose password the variables of a node hold.
-pub const DEFAULT_USER: &str = "distdb";
+const DEFAULT_USER: &str = "distdb";
 
 #[derive(Default)]
 pub struct Login {
@@ -49,6 +49,12 @@ impl Login {
             Some(password) => Ok(Some(password)),
             None => variable("DISTDB_PASSWORD_FILE").as_deref().map(read_secret).transpose(),
         }
+    }
+
+    /// The user and the password, if there is either. A node without passwords needs only the name.
+    pub fn credentials(&self) -> Result<Option<(&str, String)>, String> {
+        let password = self.any_password()?.or_else(|| self.user.as_ref().map(|_| String::new()));
+        Ok(password.map(|password| (self.user.as_deref().unwrap_or(DEFAULT_USER), password)))
     }
 
     pub fn tls(&self, mode: SslMode) -> Result<ClientConfig, String> {

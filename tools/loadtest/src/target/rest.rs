@@ -3,7 +3,7 @@
 //! Single records and CRDTs have their own routes under `/data`. Everything else goes through `POST /sql`.
 
 use super::{
-    login::{self, DEFAULT_USER, Login},
+    login::{self, Login},
     records,
     statements::{self, RunsSql, TextRows},
 };
@@ -138,14 +138,13 @@ async fn handshake(
     Ok(requests)
 }
 
-/// The value of `Authorization`: a bearer token, or else Basic if there is a password.
+/// The value of `Authorization`: a bearer token, or else Basic if there is a user or a password.
 fn authorization(login: &Login) -> Result<Option<HeaderValue>, String> {
-    let user = login.user.as_deref().unwrap_or(DEFAULT_USER);
     let text = match &login.token {
         Some(token) => Some(format!("Bearer {token}")),
         None => login
-            .any_password()?
-            .map(|password| format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))),
+            .credentials()?
+            .map(|(user, password)| format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))),
     };
     text.map(HeaderValue::try_from).transpose().map_err(|_| "token_file holds more than a token".into())
 }
