@@ -3,6 +3,7 @@
 use super::{
     complain,
     door::{Door, show_warning},
+    endpoint::Endpoint,
     http,
     progress::{bytes, with_bar},
     say, show,
@@ -13,12 +14,13 @@ use crate::{
     Error, Result,
     base::{sqlstate::SqlState, system_time},
     node::backup::{
-        self, Made,
+        self, Made, Rules,
         logical::{self, Saved, Source},
         store::Store,
     },
 };
 use clap::Args;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 
 /// What `distdb backup --help` says first.
@@ -35,6 +37,10 @@ directory already has are verified and hard-linked, so any backup can be deleted
 the command warns and copies those files from the node. An interrupted backup ends in .partial and is never restored; the next \
 backup reuses its files.
 
+A backup records the node or cluster that it is of. The command refuses a location whose newest backup is another one's, so that an \
+empty node cannot replace the backups of a lost one. A restored or recovered node counts as another one; a node that has grown into \
+a cluster does not. --keep deletes only backups that are known to be of the same node or cluster.
+
 Keep the directory on another disk than the node's, and copy it to another machine with `rsync -aH` to preserve the links.
 
 With s3://BUCKET/PREFIX, or with a key, the backup is logical and shares its chunks with the others there. Object storage needs \
@@ -45,6 +51,7 @@ Examples:
   distdb backup /mnt/backups
   distdb backup /mnt/backups --keep 7          keep only the newest 7 backups
   distdb backup /mnt/backups --follow          go on saving the changes
+  distdb backup /mnt/backups --start-over      once, after the node was restored
   distdb backup /mnt/backups --http-port 18000
   distdb backup s3://acme/distdb --keep 7 --key-file backup.key
   distdb backup /mnt/undo --as-of '2026-03-01 14:30:00+00'
@@ -61,9 +68,12 @@ pub struct Backup {
     /// Directory or s3://BUCKET/PREFIX that holds only backups of this node or cluster
     #[arg(value_name = "DIR")]
     place: PathBuf,
-    /// After a successful backup, delete all but this many of the newest [default: keep all]
+    /// After a successful backup, delete all but this many of the newest of this node or cluster [default: keep all]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
+    /// Go on although the location has the backups of another node or cluster, which stay. With --follow, also accept a gap in the changes
+    #[arg(long)]
+    start_over: bool,
     /// Make a logical backup of a single node too, which needs no access to its files
     #[arg(long)]
     logical: bool,
@@ -93,39 +103,55 @@ impl Backup {
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_hint("Name the place that it lies in."));
         }
-        let keep = self.keep.map(usize::from);
+        let rules = Rules { keep: self.keep.map(usize::from), starts_over: self.start_over };
         // Only the members of a cluster list partitions there.
-        let cluster = serde_json::from_str::<serde_json::Value>(&http::get(address, "/cluster")?.body);
+        let is_cluster = cluster(address)?.get("partitions").is_some();
         let options = logical::ExportOptions { skips_unavailable: self.skip_unavailable, as_of_micros };
         if self.logical
             || self.changes.follow
             || store.is_shared()
             || logical::changes::is_followed(&store)?
             || options != logical::ExportOptions::default()
-            || cluster.is_ok_and(|cluster| cluster.get("partitions").is_some())
+            || is_cluster
         {
-            let post = |path: &str, body: &[u8]| http::post_bytes(address, path, body.to_vec()).inspect(show_warning);
+            let post = |path: &str, body: &[u8]| post(address, path, body);
             if self.changes.follow {
-                return self.changes.run(&store, keep, &post);
+                return self.changes.run(&store, rules, &post);
             }
-            return save_logical(&store, keep, &options, &post).map(drop);
+            return save_logical(&store, rules, &options, &post).map(drop);
         }
         let ask = Box::new(move |path: &str| http::post(address, path));
-        let made = with_bar("copying", |watch| backup::make(&place, keep, ask, watch))?;
+        let made = with_bar("copying", |watch| backup::make_with(&place, rules, ask, watch))?;
         warn_of_damage(&made.damage);
         show(&render(&made));
         Ok(())
     }
 }
 
+fn cluster(address: &Endpoint) -> Result<Value> {
+    Ok(serde_json::from_str(&http::get(address, "/cluster")?.body).unwrap_or_default())
+}
+
+/// Sends a request of a logical backup. During an upgrade, a member of release 0.4 names its cluster only under `/cluster`.
+fn post(address: &Endpoint, path: &str, body: &[u8]) -> Result<Value> {
+    let mut answer = http::post_bytes(address, path, body.to_vec()).inspect(show_warning)?;
+    if let Some(begun) =
+        answer.as_object_mut().filter(|it| path.starts_with("/backup/begin") && !it.contains_key("source"))
+        && let Some(id) = cluster(address)?["cluster"].as_str().filter(|id| id.bytes().any(|digit| digit != b'0'))
+    {
+        begun.insert("source".into(), json!({ "id": id }));
+    }
+    Ok(answer)
+}
+
 /// Makes a logical backup, and reports it.
 pub(super) fn save_logical(
     store: &Store,
-    keep: Option<usize>,
+    rules: Rules,
     options: &logical::ExportOptions,
     post: logical::Post<'_>,
 ) -> Result<Saved> {
-    let (made, saved) = with_bar("copying", |watch| logical::make_in(store, keep, options, post, watch))?;
+    let (made, saved) = with_bar("copying", |watch| logical::make_in(store, rules, options, post, watch))?;
     warn_of_damage(&made.damage);
     made.incomplete_tables.iter().for_each(|table| complain(&say("warning", &incomplete(table))));
     let skipped = if options.as_of_micros.is_some() { skipped_in_past } else { skipped };
@@ -171,20 +197,29 @@ fn render_logical(made: &logical::Made, as_of_micros: Option<i64>) -> String {
         "{} written: {chunks_written} chunks; {chunks_linked} chunks linked from earlier backups\n",
         bytes(*written_bytes)
     ));
-    text.extend(removed.iter().map(|folder| format!("removed {}\n", folder.display())));
+    text + &render_keep(removed, &made.foreign)
+}
+
+/// What `--keep` has done.
+fn render_keep(removed: &[PathBuf], foreign: &[PathBuf]) -> String {
+    let mut text = String::from_iter(removed.iter().map(|folder| format!("removed {}\n", folder.display())));
+    if let Some(newest) = foreign.first() {
+        text.push_str(&format!(
+            "note: --keep leaves the backups that are not known to be of this node or cluster: {}, up to {}\n",
+            foreign.len(),
+            newest.display()
+        ));
+    }
     text
 }
 
 /// What was made, a line each.
 fn render(made: &Made) -> String {
-    let Made { folder, node_id, tables_copied, tables_linked, copied_bytes, removed, damage: _ } = made;
+    let Made { folder, node_id, tables_copied, tables_linked, copied_bytes, removed, foreign, damage: _ } = made;
     let mut text = format!("{node_id} is saved in {}\n", folder.display());
     text.push_str(&format!(
         "{} copied: {tables_copied} SSTables and the write-ahead logs; {tables_linked} SSTables linked from earlier backups\n",
         bytes(*copied_bytes)
     ));
-    for folder in removed {
-        text.push_str(&format!("removed {}\n", folder.display()));
-    }
-    text
+    text + &render_keep(removed, foreign)
 }

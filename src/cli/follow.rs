@@ -6,6 +6,7 @@ use crate::{
     base::system_time,
     env::shutdown,
     node::backup::{
+        Rules,
         logical::{
             ExportOptions, Post,
             changes::{self, FollowOptions, Moment, Notice, Replay, SharedPost},
@@ -28,18 +29,15 @@ pub struct FollowFlags {
     /// With --follow: make a full backup when the last one is this old
     #[arg(long, value_name = "SECONDS", requires = "follow", default_value_t = 86_400, value_parser = value_parser!(u32).range(1..))]
     full_every: u32,
-    /// With --follow: accept a gap if the slot was dropped, or the location has the changes of another cluster
-    #[arg(long, requires = "follow")]
-    start_over: bool,
 }
 
 impl FollowFlags {
     /// Runs until SIGINT or SIGTERM.
-    pub fn run(&self, store: &Store, keep: Option<usize>, post: SharedPost<'_>) -> Result<()> {
+    pub fn run(&self, store: &Store, rules: Rules, post: SharedPost<'_>) -> Result<()> {
         shutdown::install().map_err(|error| Error::io("cannot wait for signals", error))?;
         let (interval_seconds, full_every_seconds) = (self.interval.into(), self.full_every.into());
-        let options = FollowOptions { interval_seconds, full_every_seconds, starts_over: self.start_over };
-        let save_all = |post: Post<'_>| save_logical(store, keep, &ExportOptions::default(), post).map(drop);
+        let options = FollowOptions { interval_seconds, full_every_seconds, starts_over: rules.starts_over };
+        let save_all = |post: Post<'_>| save_logical(store, rules, &ExportOptions::default(), post).map(drop);
         changes::follow(store, options, post, &save_all, &|notice| match notice {
             Notice::Progress(text) => show(&format!("{text}\n")),
             Notice::Warning(warning) => warn(&warning),
@@ -54,13 +52,13 @@ fn warn(warning: &Error) {
     complain(&say("warning", &warning.hint().into_iter().fold(shown, |shown, hint| shown.with_hint(hint))));
 }
 
-/// The state at a time, or else at the end of the location's changes. `None` if a full backup is to be restored as it is.
-pub fn replay(location: &Location, time: Option<&str>) -> Result<Option<Replay>> {
+/// The state at a time, or else at the end of the changes that continue `backups`. `None` if a full backup is to be restored as it is.
+pub fn replay(location: &Location, backups: &[String], time: Option<&str>) -> Result<Option<Replay>> {
     let Location { store, backup } = location;
     let (moment, what) = match time.map(past_micros).transpose()? {
-        Some(micros) => (Some(Moment::at(store, backup.as_deref(), micros)?), ""),
+        Some(micros) => (Some(Moment::at(store, backups, micros)?), ""),
         None if backup.is_some() => return Ok(None),
-        None => (Moment::latest(store)?, ", the latest moment that the backup covers"),
+        None => (Moment::latest(store, backups)?, ", the latest moment that the backup covers"),
     };
     let Some(moment) = moment else { return Ok(None) };
     show(&format!("restoring to {}{what}\n", system_time::show(moment.micros)));

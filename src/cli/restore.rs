@@ -39,6 +39,9 @@ back as NOT VALID. The command lists everything that differs from the backup. A 
 With --database, one whole database goes into a cluster or node that is in use. Roles are matched by name, and missing ones are \
 created without login.
 
+Given a whole location, the command takes the newest backup. If the location has backups of more than one node or cluster, it lists \
+them and stops: choose with --source, or name one backup.
+
 A restore never overwrites data: the target must be empty, or the name of the table or database free.";
 
 const EXAMPLES: &str = "\
@@ -82,6 +85,9 @@ pub struct Restore {
     /// Restore the state at this time from what `backup --follow` has saved, such as -10m, or in UTC unless it has a zone [default: the latest]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "discard")]
     to: Option<String>,
+    /// If the location has backups of several nodes or clusters: the one to restore, as the error without this flag names it
+    #[arg(long, value_name = "ID", conflicts_with = "discard")]
+    source: Option<String>,
     /// Restore nothing, but drop the hidden rows that an interrupted restore has left in a running cluster
     #[arg(long, conflicts_with_all = ["from", "data_dir", "wal_dir"])]
     discard: bool,
@@ -99,12 +105,11 @@ impl Restore {
                 .map(|()| show("the cluster has no unfinished restore now\n"));
         };
         let location = self.store.open(from)?;
-        let (source, from) = (self.source(&location)?, location.path());
+        let (source, from) = self.choose(&location)?;
         if self.data_dir.is_some() {
             return self.into_folder(source.as_deref(), &from);
         }
         if source.is_none() && self.table.is_none() && self.database.is_none() {
-            let from = backup::choose(&from)?;
             let message = format!("{} is a copy of a single node's files, and needs --data-dir", from.display());
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
                 .with_hint("Restore it into a new data directory. That node can then grow into a cluster."));
@@ -112,7 +117,7 @@ impl Restore {
         let post = connect(self.door)?;
         let source = match source {
             Some(source) => source,
-            None => Box::new(with_bar("copying", |watch| NodeCopy::start(&backup::choose(&from)?, watch))?),
+            None => Box::new(with_bar("copying", |watch| NodeCopy::start(&from, watch))?),
         };
         let choice = |name: String| logical::TableChoice { name, new_name: self.new_name };
         match (self.table, self.database) {
@@ -122,20 +127,18 @@ impl Restore {
         }
     }
 
-    /// `None` for a copy of a single node's files.
-    fn source(&self, location: &Location) -> Result<Option<Box<dyn Source>>> {
-        if let Some(replay) = super::follow::replay(location, self.to.as_deref())? {
-            return Ok(Some(Box::new(replay)));
-        }
-        let saved = match &location.backup {
-            Some(name) => Saved::open(&location.store, name)?,
-            None if location.store.is_shared() => Saved::open(&location.store, &Saved::newest(&location.store)?)?,
-            None => match backup::choose(&location.path())? {
-                folder if logical::is_logical(&folder) => Saved::in_folder(&folder)?,
-                _ => return Ok(None),
-            },
+    /// What to restore, and the path of the newest backup that it may come from. `None` for a copy of a single node's files.
+    fn choose(&self, location: &Location) -> Result<(Option<Box<dyn Source>>, PathBuf)> {
+        let Location { store, backup: named } = location;
+        let backups = backup::select(store, named.as_deref(), self.source.as_deref())?;
+        let newest = backups.first().map_or("", String::as_str);
+        let path = store.path(newest);
+        let source: Box<dyn Source> = match super::follow::replay(location, &backups, self.to.as_deref())? {
+            Some(replay) => Box::new(replay),
+            None if store.is_shared() || logical::is_logical(&path) => Box::new(Saved::open(store, newest)?),
+            None => return Ok((None, path)),
         };
-        Ok(Some(Box::new(saved)))
+        Ok((Some(source), path))
     }
 
     fn into_folder(self, source: Option<&dyn Source>, from: &Path) -> Result<()> {

@@ -165,7 +165,7 @@ async fn add_health(facts: &mut Value, stage: &Stage, shard: &Shard, role: Optio
 }
 
 /// The answers of a node that is at this stage when it is asked. `certificate_until` is the last day of its certificate, if it
-/// has one. `cores` are the command queues of its cores, once those run.
+/// has one. `cores` are the command queues of its cores, once those run. `directory` is the number of its data directory.
 pub fn answers(
     stage: &Rc<RefCell<Stage>>,
     env: &Env,
@@ -173,6 +173,7 @@ pub fn answers(
     config: &NodeConfig,
     certificate_until: Option<String>,
     cores: &[Sender<call::Command>],
+    directory: u64,
 ) -> Answers {
     // As of the moment of the question.
     let at = |stage: &Rc<RefCell<Stage>>| {
@@ -180,7 +181,8 @@ pub fn answers(
         move || stage.borrow().clone()
     };
     let (of_cluster, of_health, of_ready, of_metrics, of_run) = (at(stage), at(stage), at(stage), at(stage), at(stage));
-    let (facts, holds) = (facts(env, config, certificate_until), Holds::new(config).with_metrics(&registry));
+    let facts = facts(env, config, certificate_until);
+    let holds = Holds::new(config).of_directory(directory).with_metrics(&registry);
     let (of_api, of_stop, cores, node_id) = (at(stage), at(stage), cores.to_vec(), config.node_id.clone());
     Answers {
         stop: Box::new(move || {

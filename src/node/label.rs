@@ -14,7 +14,7 @@ const CHECKSUM: &str = "# checksum ";
 /// What fills the last block; zeros do when a device has lost it.
 const PADDING: [char; 3] = ['\n', '\0', ' '];
 /// A larger one is not read to its end.
-const BYTES_MAX: usize = 1 << 20;
+pub const BYTES_MAX: usize = 1 << 20;
 
 /// Reads the label of a folder; `None` if it has none.
 pub async fn read<T: DeserializeOwned>(env: &Env, path: &Path) -> Result<Option<T>> {
@@ -25,7 +25,12 @@ pub async fn read<T: DeserializeOwned>(env: &Env, path: &Path) -> Result<Option<
     let file = env.open(path, OpenOptions::reading()).await.map_err(doing)?;
     let bytes = file.read_at(0, BYTES_MAX).await.map_err(doing)?;
     file.close().await.map_err(doing)?;
-    parse(&String::from_utf8_lossy(&bytes)).map(Some).map_err(|what| {
+    decode(path, &bytes).map(Some)
+}
+
+/// The label in the bytes of a file.
+pub fn decode<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T> {
+    parse(&String::from_utf8_lossy(bytes)).map_err(|what| {
         Error::corrupt(format!("{} is damaged: {what}", path.display()))
             .with_hint("Restore the file from a backup, or use another backup; do not start a new node over old data.")
     })

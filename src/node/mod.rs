@@ -234,7 +234,6 @@ impl Node {
         });
         let (commands, receivers): (Vec<_>, Vec<_>) =
             (0..shards).map(|_| queue::bounded::<Command>(COMMANDS_MAX)).unzip();
-        let (reports, reported) = mpsc::channel();
         let mut node = Node {
             config: wanted,
             cpus: Cpus::Unpinned,
@@ -246,7 +245,7 @@ impl Node {
         };
         let (mut clients, transactions) = (env::local_parts(cores).into_iter(), TransactionRegistry::default());
         let (access, divergent) = (NodeAccess::new(&config.data_dir), recorder::DivergentRows::default());
-        let each = receivers.into_iter().zip(AtWork::of_cores(shards));
+        let (each, (reports, reported)) = (receivers.into_iter().zip(AtWork::of_cores(shards)), mpsc::channel());
         let (cpus, is_crowded) = pinning::choose(&config, cores, cluster.as_deref())?;
         for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(shard::connect(shards)).zip(each) {
             let start = serve::Start {
@@ -255,6 +254,7 @@ impl Node {
                 cores: cores as u16,
                 is_resizing: folder.target_cores.is_some(),
                 is_restored: folder.is_restored,
+                directory: folder.folder,
                 hot_spot_interval: host.hot_spot_interval().filter(|_| is_new && cluster.is_none()),
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),

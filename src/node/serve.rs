@@ -57,6 +57,8 @@ pub struct Start {
     pub is_resizing: bool,
     /// Whether this is the first start of a restored data directory.
     pub is_restored: bool,
+    /// The random number of the data directory, which the backups of a single node record.
+    pub directory: u64,
     /// What a new single node stores as this setting before it serves. A cluster has it in its first topology.
     pub hot_spot_interval: Option<u64>,
     pub sequencer: Arc<Sequencer>,
@@ -115,7 +117,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     let mut orders = Orders { receiver, waiting: VecDeque::new() };
     let stage = Rc::new(RefCell::new(Stage::default()));
     let identity = cluster.as_ref().map(|cluster| &cluster.identity);
-    let answers = http_answers(&env, &config, identity, &registry, &stage, &commands);
+    let answers = http_answers(&env, &config, identity, &registry, &stage, &commands, start.directory);
     let answers = start.certificates.attach(&env, id, &registry, answers);
     let (http, answers) = match id {
         ShardId(0) => (listen_http(&env, &config, &security, answers).await, None),
@@ -288,7 +290,7 @@ pub(super) async fn open_http(
     stage: &Rc<RefCell<Stage>>,
 ) -> Result<Option<http::Server>> {
     let security = security::open(config, &CertificateWatch::default())?;
-    listen_http(env, config, &security, http_answers(env, config, identity, registry, stage, &[])).await
+    listen_http(env, config, &security, http_answers(env, config, identity, registry, stage, &[], 0)).await
 }
 
 fn http_answers(
@@ -298,9 +300,10 @@ fn http_answers(
     registry: &Registry,
     stage: &Rc<RefCell<Stage>>,
     cores: &[Sender<Command>],
+    directory: u64,
 ) -> http::Answers {
     let certificate_until = identity.and_then(|identity| identity.certificate_until(env, &config.node_id));
-    door::answers(stage, env, registry.clone(), config, certificate_until, cores)
+    door::answers(stage, env, registry.clone(), config, certificate_until, cores, directory)
 }
 
 /// Opens nothing if the port is 0: a node inside another program needs no listener.

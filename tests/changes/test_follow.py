@@ -3,6 +3,7 @@
 With DISTDB_MAKE_FIXTURE=FILE, the test `damage` saves its backup as a fixture.
 """
 
+import hashlib
 import json
 import os
 import re
@@ -353,5 +354,31 @@ def gaps_and_keep(servers: Servers) -> None:
     assert node.value("SELECT count(*) FROM pg_replication_slots WHERE wal_status <> 'lost'") == 1
 
 
+def sources(servers: Servers) -> None:
+    node, backup = servers.node(), Backup(servers)
+    moment = make_small_backup(node, backup)
+    # As release 0.4 has written it. Its slot proves whose it is.
+    (old,) = servers.folder.glob("backups/backup-*/MANIFEST")
+    manifest = json.loads(old.read_text().split("\n", 1)[1])
+    del manifest["source"]
+    body = json.dumps(manifest)
+    old.write_text(f"distdb-logical-backup 1 {hashlib.sha256(body.encode()).hexdigest()}\n{body}")
+    empty = servers.node()
+    assert "records no source" in backup.command("backup", "--follow", "--http-port", empty.http_port, fails=True)
+    backup.command("backup", "--keep", 2, "--http-port", node.http_port)
+    assert backup.restore("--to", moment).sql("SELECT id FROM t ORDER BY 1") == [(1,), (2,)]
+    backup.command("backup", "--keep", 1, "--http-port", node.http_port)
+    assert not old.exists()
+
+    node.sql("INSERT INTO t VALUES (3)")
+    stop(backup.follow(node))
+    refusal = backup.command("backup", "--follow", "--http-port", empty.http_port, fails=True)
+    (source,) = re.findall(r"of the source (\w+)", refusal)
+    stop(backup.follow(empty, "--start-over", "--keep", 1))
+    stop(backup.follow(empty))
+    backup.refuses("--source")
+    assert state(backup.restore("--source", source)) == state(node)
+
+
 if __name__ == "__main__":
-    sys.exit(main([every_moment, cluster, damage, fixture, gaps_and_keep]))
+    sys.exit(main([every_moment, cluster, damage, fixture, gaps_and_keep, sources]))

@@ -203,6 +203,22 @@ def keep_with_short_pages(place: Place) -> None:
     place.scrub()
 
 
+def another_source(place: Place) -> None:
+    real = place.node
+    place.backup()
+    keys, place.node = place.keys(), place.servers.node()
+    (source,) = re.findall(r"of the source (\w+)", place.backup("--keep", 1, fails=True))
+    says(place.backup("--follow", fails=True), source, "--start-over")
+    assert place.keys() == keys
+    place.backup("--keep", 1, "--start-over")
+    says(place.backup("--keep", 1), "removed", "--keep leaves")
+    restore = ["restore", place.url, "--http-port", place.node.http_port]
+    says(place.run(*restore, fails=True), source, "--source")
+    place.run(*restore, "--source", source)
+    assert place.node.sql(CONTENT.format("large")) == real.sql(CONTENT.format("large"))
+    place.node.kill()
+
+
 @contextmanager
 def held_before(place: Place, part: str) -> Iterator[Process]:
     """A backup whose first object with `part` in its key arrives after the block, unless it is killed."""
@@ -398,6 +414,7 @@ def bucket(servers: Servers) -> None:
         encryption,
         damage,
         keep_with_short_pages,
+        another_source,
         concurrent_backups,
         passing_faults,
         lasting_faults,
@@ -417,8 +434,10 @@ def encrypted_directory(servers: Servers) -> None:
     assert node.value("SELECT count(*) FROM large") == 100
     assert node.value("SELECT id FROM app.ranged WHERE name = 'name 7'") == 7
     says(servers.distdb("backup", place, "--http-port", node.http_port, fails=True), "no key is given")
-    assert counts(servers.distdb("backup", place, "--http-port", node.http_port, "--keep", 1, env=env))[1] > 0
-    (backup,) = place.glob("backup-*")
+    again = ["backup", place, "--http-port", node.http_port, "--keep", 1]
+    says(servers.distdb(*again, env=env, fails=True), "records no source", "--start-over")
+    assert counts(servers.distdb(*again, "--start-over", env=env))[1] > 0
+    _, backup = sorted(place.glob("backup-*"))
     says(servers.distdb("scrub", "--data-dir", backup, env=env), "nothing is damaged")
     assert backup.stat().st_mode & 0o777 == 0o600
 

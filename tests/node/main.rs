@@ -6,6 +6,7 @@ mod alerts;
 mod api;
 mod authorization;
 mod backup;
+mod backup_source;
 mod bad_input;
 mod certificates;
 mod client_errors;

@@ -93,7 +93,7 @@ pub use salting::{SaltedKey, Salting};
 pub use security::{HeldPrivileges, Object, Security};
 pub use sequence::{OwnedBy, Sequence, SequenceOptions, SequenceValue};
 pub use statistics::{ColumnStatistics, TableStatistics};
-pub use stored::{SYSTEM_PREFIX, apply, differences, from_rows, header_key};
+pub use stored::{SYSTEM_PREFIX, apply, differences, from_rows, header_key, system_keyspace_key};
 pub use stored_sql::{Meanings, NamedObject, StoredLiteral, StoredSql};
 pub use temporary::{TEMPORARY_PREFIX, TEMPORARY_SCHEMA, TemporaryCounters, temporary_alias};
 pub use temporary_rows::TEMPORARY_KEYSPACE;

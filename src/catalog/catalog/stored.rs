@@ -120,6 +120,11 @@ pub fn apply(catalog: &mut Catalog, rows: impl IntoIterator<Item = (Vec<u8>, Opt
     rows.iter().try_for_each(|((kind, _), value)| value.as_ref().map_or(Ok(()), |value| put_row(catalog, *kind, value)))
 }
 
+/// The key of a row that the first catalog has, and that no statement changes.
+pub fn system_keyspace_key() -> Vec<u8> {
+    row_key(Kind::Keyspace, super::SYSTEM_KEYSPACE.0)
+}
+
 fn split_key(row_key: &[u8]) -> Result<(u8, u32)> {
     match key::split(row_key) {
         Some((_, _, _, &[kind, a, b, c, d])) => Ok((kind, u32::from_be_bytes([a, b, c, d]))),

@@ -5,7 +5,7 @@
 //! then.
 
 use super::LogRange;
-use super::logical::Exports;
+use super::{logical::Exports, origin::Claim};
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
     config::NodeConfig,
@@ -44,6 +44,9 @@ pub(super) struct Moment {
     /// Of the node's data folder. Nodes of format 1 do not send it.
     #[serde(default = "first_format")]
     pub format: u32,
+    /// Nodes up to release 0.4 do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Claim>,
 }
 
 fn first_format() -> u32 {
@@ -97,6 +100,12 @@ impl Holds {
         self
     }
 
+    /// Has the backups of a single node record this number of its data directory.
+    pub fn of_directory(mut self, number: u64) -> Holds {
+        self.1.directory = number;
+        self
+    }
+
     /// Those who read a logical backup.
     pub fn exports(&self) -> &Exports {
         &self.1
@@ -126,8 +135,8 @@ impl Holds {
             }
         };
         shard.env().spawn(TaskClass::Background, expire).detach();
-        let moment =
-            Moment { hold, node_id: self.0.node_id.clone(), taken_at, cores, format: crate::node::folder::FORMAT };
+        let (node_id, source) = (self.0.node_id.clone(), Claim::of(&shard.control().topology(), self.1.directory));
+        let moment = Moment { hold, node_id, taken_at, cores, format: crate::node::folder::FORMAT, source };
         serde_json::to_value(moment).map_err(|cause| Error::internal("a path is not valid UTF-8").with_cause(cause))
     }
 

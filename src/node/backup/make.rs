@@ -5,11 +5,12 @@ use super::{
     files::{Copier, Segment, Tree},
     hold::{Core, Moment},
     logical,
-    store::{CHANGES, Store},
+    origin::{Expired, Origin, Owner, Rules, admit},
+    store::{CHANGES, Store, is_backup_folder},
 };
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
-    env::{self, Env, lock},
+    env::{self, Env, lock, private},
     error::{Error, Result},
     node::{
         Progress, Watch,
@@ -49,12 +50,20 @@ pub struct Made {
     pub copied_bytes: u64,
     /// Older ones that were removed.
     pub removed: Vec<PathBuf>,
+    /// Those that `keep` has left, because they are not known to be of this node. Newest first.
+    pub foreign: Vec<PathBuf>,
     /// Tables of earlier backups that are not what they were. They were copied from the node.
     pub damage: Vec<Error>,
 }
 
-/// Makes a backup of a running node in `place`, next to those that are there. With `keep`, only so many of them stay.
-pub fn make(place: &Path, keep: Option<usize>, mut ask: Ask, watch: Watch) -> Result<Made> {
+/// Makes a backup of a running node in `place`, next to those that are there. With `keep`, only so many of the node's own stay.
+/// Fails with 42704 if the newest one there is of another node or cluster.
+pub fn make(place: &Path, keep: Option<usize>, ask: Ask, watch: Watch) -> Result<Made> {
+    make_with(place, Rules { keep, starts_over: false }, ask, watch)
+}
+
+/// The same with other rules.
+pub fn make_with(place: &Path, rules: Rules, mut ask: Ask, watch: Watch) -> Result<Made> {
     let place = place.to_path_buf();
     check_place(&place)?;
     env::glommio::block_on(move |env| async move {
@@ -64,7 +73,11 @@ pub fn make(place: &Path, keep: Option<usize>, mut ask: Ask, watch: Watch) -> Re
             .map_err(|cause| Error::internal(format!("invalid response from the node: {cause}")))?;
         let (hold, ask) = (moment.hold.clone(), Rc::new(RefCell::new(ask)));
         let watch = keeping(&env, &hold, ask.clone(), watch);
-        let made = make_in(&env, &place, keep, moment, watch).await;
+        let post = |path: &str, _: &[u8]| ask.borrow_mut()(path);
+        let made = match admit(&Store::directory(&place), moment.source.clone(), Vec::new(), rules.starts_over, &post) {
+            Ok(owner) => make_in(&env, &place, &owner, rules.keep, moment, watch).await,
+            Err(refusal) => Err(refusal),
+        };
         // Should it be forgotten already, nothing is lost: all that was copied was checked.
         let _ = ask.borrow_mut()(&format!("/files/release?hold={hold}"));
         made
@@ -74,6 +87,7 @@ pub fn make(place: &Path, keep: Option<usize>, mut ask: Ask, watch: Watch) -> Re
 async fn make_in(
     env: &Env,
     place: &Path,
+    owner: &Owner,
     keep: Option<usize>,
     moment: Moment,
     watch: Box<dyn FnMut(Progress) -> Result<()>>,
@@ -87,9 +101,9 @@ async fn make_in(
     let doing = |error| Error::io(format!("cannot create the directory {}", place.display()), error);
     env.create_dir_all(place).await.map_err(doing)?;
     let _lock = lock_place(place)?;
-    let mut made = copy(env, place, moment, watch).await?;
-    made.removed = remove_old(place, keep)?;
-    Ok(made)
+    let made = copy(env, place, moment, owner.origin.clone(), watch).await?;
+    let Expired { own, foreign } = owner.expired(&Store::directory(place), keep)?;
+    Ok(Made { removed: remove_old(place, &own)?, foreign, ..made })
 }
 
 /// Keeps other backups out of a place.
@@ -134,7 +148,13 @@ pub(super) fn check_place(place: &Path) -> Result<()> {
     }
 }
 
-async fn copy(env: &Env, place: &Path, moment: Moment, watch: Box<dyn FnMut(Progress) -> Result<()>>) -> Result<Made> {
+async fn copy(
+    env: &Env,
+    place: &Path,
+    moment: Moment,
+    source: Option<Origin>,
+    watch: Box<dyn FnMut(Progress) -> Result<()>>,
+) -> Result<Made> {
     let name = name_of(moment.taken_at, place)?;
     let (folder, partial) = (place.join(&name), place.join(format!("{name}{PARTIAL}")));
     let earlier = backups(place, false)?;
@@ -167,7 +187,7 @@ async fn copy(env: &Env, place: &Path, moment: Moment, watch: Box<dyn FnMut(Prog
     }
     let logs = moment.cores.iter().map(|core| core.log).collect();
     let description =
-        Description { format: moment.format, node_id: made.node_id.clone(), taken_at: moment.taken_at, logs };
+        Description { format: moment.format, node_id: made.node_id.clone(), taken_at: moment.taken_at, logs, source };
     description.write(env, &partial).await?;
     let doing = |error| Error::io(format!("cannot write to {}", place.display()), error);
     env.rename(&partial, &made.folder).await.map_err(doing)?;
@@ -184,7 +204,10 @@ fn log_bytes(core: &Core) -> u64 {
 pub(super) fn name_of(taken_at: u64, place: &Path) -> Result<String> {
     let names = env::folder::names(place).ok().flatten().unwrap_or_default();
     let name = timed_name(taken_at, &names)?;
-    let is_free = |name: &String| !names.iter().any(|other| other.trim_end_matches(PARTIAL) == name);
+    // Not a name that `--keep` has freed, or the new backup would count as the oldest of its second.
+    let taken = names.iter().filter(|other| other.starts_with(&name) && is_backup_folder(other));
+    let last = taken.map(|other| other.trim_end_matches(PARTIAL)).max();
+    let is_free = |name: &String| Some(name.as_str()) > last;
     let numbered = (2..100).map(|number| format!("{name}-{number:02}"));
     let free = std::iter::once(name.clone()).chain(numbered).find(is_free);
     free.ok_or_else(|| Error::internal("too many backups within a second"))
@@ -222,17 +245,22 @@ pub(super) fn time_in(name: &str) -> Option<NaiveDateTime> {
     NaiveDateTime::parse_from_str(time, TIME).ok()
 }
 
-/// Removes what was cut off, and what is more than is to be kept.
-pub(super) fn remove_old(place: &Path, keep: Option<usize>) -> Result<Vec<PathBuf>> {
+/// Removes what was cut off, and the complete backups of these names.
+pub(super) fn remove_old(place: &Path, old: &[String]) -> Result<Vec<PathBuf>> {
+    let failed = |folder: &Path, error| Error::io(format!("cannot remove {}", folder.display()), error);
+    let remove = |folder: &Path| {
+        let label = if logical::is_logical(folder) { logical::MANIFEST } else { super::FILE_NAME };
+        env::folder::remove_all(folder, label).map_err(|error| failed(folder, error))
+    };
     let whole = backups(place, true)?;
-    let old = whole.iter().skip(keep.unwrap_or(usize::MAX).max(1)).cloned().collect::<Vec<_>>();
-    let partial = backups(place, false)?.into_iter().filter(|folder| !whole.contains(folder));
-    for folder in old.iter().cloned().chain(partial) {
-        let label = if logical::is_logical(&folder) { logical::MANIFEST } else { super::FILE_NAME };
-        let removed = env::folder::remove_all(&folder, label);
-        removed.map_err(|error| Error::io(format!("cannot remove {}", folder.display()), error))?;
+    backups(place, false)?.iter().filter(|folder| !whole.contains(folder)).try_for_each(|folder| remove(folder))?;
+    for name in old {
+        // What a kill leaves of it has no label, so under its own name no later backup could tell whose it is.
+        let partial = format!("{name}{PARTIAL}");
+        private::rename_in(place, name, &partial).map_err(|error| failed(&place.join(name), error))?;
+        remove(&place.join(partial))?;
     }
-    Ok(old)
+    Ok(old.iter().map(|name| place.join(name)).collect())
 }
 
 #[cfg(test)]
@@ -252,5 +280,7 @@ mod tests {
         names.dedup();
         assert_eq!(names.len(), 6);
         assert_eq!(names[5], format!("{PREFIX}20231114-221640"));
+        std::fs::rename(place.path().join(&names[5]), place.path().join(format!("{}-02", names[5]))).unwrap();
+        assert_eq!(name_of(1_700_000_200, place.path()).unwrap(), format!("{}-03", names[5]));
     }
 }

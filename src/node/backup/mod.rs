@@ -19,6 +19,8 @@
 //!
 //! The files of a cluster's node are no consistent copy, so a cluster gets a [`logical`] backup, in the same kind of place.
 //!
+//! A place takes the backups of one node or cluster, and refuses those of another (`origin`).
+//!
 //! Start at [`make()`] and [`restore()`].
 
 #[doc(hidden)]
@@ -27,6 +29,7 @@ pub mod files;
 pub mod hold;
 pub mod logical;
 mod make;
+mod origin;
 mod restore;
 #[doc(hidden)]
 pub mod store;
@@ -34,6 +37,11 @@ pub mod store;
 pub use hold::Holds;
 pub use make::{Made, make};
 pub use restore::{Restored, choose, restore};
+#[doc(hidden)]
+pub use {
+    make::make_with,
+    origin::{Rules, select},
+};
 
 use crate::{
     base::sqlstate::SqlState,
@@ -64,6 +72,8 @@ struct Description {
     taken_at: u64,
     /// Of each shard.
     logs: Vec<LogRange>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source: Option<origin::Origin>,
 }
 
 /// Which part of a log is in a backup.

@@ -1,9 +1,10 @@
 //! `distdb restore`: a backup becomes the folders of a node that can be started.
 
 use super::{
-    Description, FILE_NAME, LOGS, backups,
+    Description, LOGS,
     files::{Copier, Segment, Tree, check_log},
-    logical,
+    logical, select,
+    store::Store,
 };
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
@@ -53,14 +54,10 @@ pub(super) fn fill_empty(data: &Path, logs: &Path, fill: impl FnOnce() -> Result
     restored
 }
 
-/// A backup itself, or the newest one in a place.
+/// A backup itself, or the newest one in a place. Fails if the place has backups of more than one node or cluster.
 pub fn choose(from: &Path) -> Result<PathBuf> {
-    let names = env::folder::names(from);
-    let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", from.display()), error))?;
-    if names.unwrap_or_default().iter().any(|name| name == FILE_NAME) || logical::is_logical(from) {
-        return Ok(from.to_path_buf());
-    }
-    backups(from, true)?.into_iter().next().ok_or_else(|| no_backup(from))
+    let store = Store::directory(from);
+    select(&store, None, None)?.first().map(|name| store.path(name)).ok_or_else(|| no_backup(from))
 }
 
 pub(super) fn no_backup(from: &Path) -> Error {

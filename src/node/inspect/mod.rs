@@ -24,6 +24,7 @@ pub use scrub::{Scrubbed, scrub, scrub_cores};
 
 use crate::{
     base::time::Timestamp,
+    catalog::Catalog,
     env,
     error::{Error, Result},
     node::Watch,
@@ -98,6 +99,14 @@ pub fn inspect(folders: Folders, core: Option<u16>, subject: Subject, rows_max: 
         let mut report = look(&looker, &cores, &subject).await;
         report.damage.extend(damage);
         Ok(report)
+    })
+}
+
+/// The catalog in files that do not change, such as those of a backup.
+pub(crate) fn catalog(folders: Folders) -> Result<Catalog> {
+    env::glommio::block_on(move |env| async move {
+        let (cores, _) = folders.cores(&env).await?;
+        names::find_catalog(&Looker::new(env, 0, Box::new(|_| Ok(()))), &cores).await
     })
 }
 

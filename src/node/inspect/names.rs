@@ -30,7 +30,7 @@ pub async fn read(looker: &Looker, cores: &[Core]) -> Names {
     Names(catalog.unwrap_or_default())
 }
 
-async fn find_catalog(looker: &Looker, cores: &[Core]) -> Result<Catalog> {
+pub(super) async fn find_catalog(looker: &Looker, cores: &[Core]) -> Result<Catalog> {
     for core in cores {
         let mut tablets = Tablet::all(looker, core).await.into_iter().flatten();
         if let Some(system) = tablets.find(|tablet| tablet.id == catalog::CLUSTER_SYSTEM_TABLET) {

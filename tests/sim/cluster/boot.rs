@@ -137,6 +137,7 @@ impl Boot {
                 cores: label.cores(),
                 is_resizing: label.target_cores.is_some(),
                 is_restored: label.is_restored,
+                directory: label.folder,
                 hot_spot_interval: None,
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),

@@ -2,6 +2,7 @@
 
 use super::{
     Post, Saved,
+    changes::Anchor,
     chunks::Cutter,
     draft::Draft,
     invalid_response,
@@ -20,6 +21,7 @@ use crate::{
         Progress, Watch,
         backup::{
             make::{check_none_later, check_place, lock_place, remove_old},
+            origin::{Expired, Origin, Rules, admit},
             store::Store,
         },
     },
@@ -43,13 +45,16 @@ pub struct Made {
     pub chunks_linked: usize,
     /// Older backups that were removed.
     pub removed: Vec<PathBuf>,
+    /// Those that `keep` has left, because they are not known to be of this node or cluster. Newest first.
+    pub foreign: Vec<PathBuf>,
     /// Chunks of earlier backups that are not what they were. They were written anew.
     pub damage: Vec<Error>,
     /// Multi-leader tables that may lack acknowledged writes, because replicas were down.
     pub incomplete_tables: Vec<String>,
 }
 
-/// Makes a backup in `place`, next to those that are there. With `keep`, only so many of them stay.
+/// Makes a backup in `place`, next to those that are there. With `keep`, only so many of its source's own stay.
+/// Fails with 42704 if the newest one there is of another node or cluster.
 pub fn make(place: &Path, keep: Option<usize>, post: Post<'_>, watch: Watch) -> Result<Made> {
     make_with(place, keep, &ExportOptions::default(), post, watch)
 }
@@ -63,13 +68,13 @@ pub fn make_with(
     post: Post<'_>,
     watch: Watch,
 ) -> Result<Made> {
-    make_in(&Store::directory(place), keep, options, post, watch).map(|(made, _)| made)
+    make_in(&Store::directory(place), Rules { keep, starts_over: false }, options, post, watch).map(|(made, _)| made)
 }
 
 /// The same in any store.
 pub fn make_in(
     store: &Store,
-    keep: Option<usize>,
+    rules: Rules,
     options: &ExportOptions,
     post: Post<'_>,
     mut watch: Watch,
@@ -82,16 +87,21 @@ pub fn make_in(
         check_place(&store.path(""))?;
     }
     let (mut lock, mut attempts) = (None, 0);
-    let ((mut made, saved), is_whole) = loop {
+    let (((mut made, saved), owner), is_whole) = loop {
         let earlier = Saved::names(store)?;
         // Before anything is created: the node may refuse.
         let begun: Begun = ask(post, &begin).map_err(explain_old_node)?;
         let end = format!("/backup/end?backup={}", begun.backup);
         let is_whole = begun.skipped.as_ref().is_none_or(Vec::is_empty);
-        let locked = if lock.is_some() { Ok(()) } else { create_place(store).map(|held| lock = held) };
-        let copied = locked
-            .and_then(|()| check_honoured(options, &begun))
-            .and_then(|()| copy(store, begun, &earlier, post, &mut watch));
+        // Each attempt is checked, since the node may have restarted on another directory.
+        let slots = Anchor::slots(begun.anchor.as_ref());
+        let copied = admit(store, begun.source.clone(), slots, rules.starts_over, post).and_then(|owner| {
+            check_honoured(options, &begun)?;
+            if lock.is_none() {
+                lock = create_place(store)?;
+            }
+            Ok((copy(store, begun, owner.origin.clone(), &earlier, post, &mut watch)?, owner))
+        });
         // If this is lost, the node releases the snapshot by itself.
         let _ = post(&format!("{end}&stored={}", copied.is_ok() && is_whole), &[]);
         attempts += 1;
@@ -100,10 +110,12 @@ pub fn make_in(
             copied => break (copied?, is_whole),
         }
     };
-    let keep = keep.filter(|_| is_whole);
+    let keep = rules.keep.filter(|_| is_whole);
+    let Expired { own, foreign } = owner.expired(store, keep)?;
+    made.foreign = foreign;
     match store.is_shared() {
-        true => shared::remove_old(store, keep, &mut made)?,
-        false => made.removed = remove_old(&store.path(""), keep)?,
+        true => shared::remove_old(store, &own, keep.is_some(), &mut made)?,
+        false => made.removed = remove_old(&store.path(""), &own)?,
     }
     if keep.is_some() {
         super::changes::prune(store)?;
@@ -130,7 +142,7 @@ fn create_place(store: &Store) -> Result<Option<FolderLock>> {
     (!store.is_shared()).then(|| lock_place(&store.path(""))).transpose()
 }
 
-fn explain_old_node(error: Error) -> Error {
+pub(super) fn explain_old_node(error: Error) -> Error {
     match error.state() {
         SqlState::UNDEFINED_OBJECT => {
             Error::new(SqlState::FEATURE_NOT_SUPPORTED, "this node cannot make logical backups")
@@ -145,7 +157,14 @@ fn ask<T: DeserializeOwned>(post: Post<'_>, path: &str) -> Result<T> {
 }
 
 /// `earlier` are the backups that were complete before the snapshot was taken.
-fn copy(store: &Store, begun: Begun, earlier: &[String], post: Post<'_>, watch: &mut Watch) -> Result<(Made, Saved)> {
+fn copy(
+    store: &Store,
+    begun: Begun,
+    source: Option<Origin>,
+    earlier: &[String],
+    post: Post<'_>,
+    watch: &mut Watch,
+) -> Result<(Made, Saved)> {
     let Begun { backup, format, timestamp, taken_at, as_of, catalog, parts, skipped, anchor, .. } = begun;
     if as_of.is_some() {
         check_none_later(store, taken_at)?;
@@ -187,7 +206,8 @@ fn copy(store: &Store, begun: Begun, earlier: &[String], post: Post<'_>, watch: 
     let (has_final_sequences, catalog) = (final_catalog.is_some(), final_catalog.unwrap_or(catalog).unpack()?);
     let count = backup_rows(&catalog).count() as u32;
     let (catalog, skipped) = (draft.add(catalog, count)?, skipped.unwrap_or_default());
-    let mut manifest = Manifest { format, timestamp, taken_at, catalog, parts, skipped, has_final_sequences, anchor };
+    let mut manifest =
+        Manifest { format, timestamp, taken_at, catalog, parts, skipped, has_final_sequences, anchor, source };
     let (name, made) = draft.publish(&mut manifest)?;
     Ok((Made { folder: store.path(&name), incomplete_tables, ..made }, Saved { store: store.clone(), name, manifest }))
 }

@@ -9,7 +9,10 @@ use crate::{
     coordinator::Part,
     error::{Error, Result},
     node::{
-        backup::store::{OBJECT_BYTES_MAX, Store, damaged, missing, sha256},
+        backup::{
+            origin::Origin,
+            store::{OBJECT_BYTES_MAX, Store, damaged, missing, sha256},
+        },
         folder::FORMAT,
     },
 };
@@ -40,6 +43,8 @@ pub(super) struct Manifest {
     /// Present if the cluster was followed, so that change files continue this backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchor: Option<super::changes::Anchor>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Origin>,
 }
 
 /// A table or index, and its chunks in key order.

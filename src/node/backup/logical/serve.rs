@@ -6,13 +6,16 @@ use super::{
 };
 use crate::{
     base::{limits::LOG_RECORD_BYTES_MAX, sqlstate::SqlState, system_time, time::Timestamp},
+    catalog,
     coordinator::{Export, ExportOptions, Part},
     env::TaskClass,
     error::{Error, Result},
     kv::history,
-    node::folder::FORMAT,
+    node::{backup::origin::Claim, folder::FORMAT},
     observe::metrics::Registry,
+    rpc::calls,
     shard::Shard,
+    txn::ReadView,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
@@ -64,6 +67,12 @@ pub(super) struct Begun {
     /// Present while `distdb backup --follow` has a slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchor: Option<Anchor>,
+    /// Nodes up to release 0.4 send neither this nor the next field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Claim>,
+    /// When the first catalog was stored, or the single node has grown into this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created: Option<Timestamp>,
 }
 
 /// The answer to `/backup/read`.
@@ -96,6 +105,8 @@ pub struct Exports {
     sessions: Rc<RefCell<BTreeMap<String, Session>>>,
     pub(crate) feeds: Feeds,
     pub registry: Option<Registry>,
+    /// The number of the node's data directory.
+    pub(crate) directory: u64,
 }
 
 impl Exports {
@@ -105,6 +116,7 @@ impl Exports {
         let slots = if past.is_none() { backup_slots(shard).await? } else { Vec::new() };
         let (env, (export, contents)) = (shard.env().clone(), Export::begin_with(shard, options).await?);
         let anchor = Anchor::read(shard, slots, contents.timestamp).await?;
+        let created = created(shard, contents.timestamp).await?;
         let warning = match past {
             Some(micros) => history::warning(shard.kv(), micros).await?,
             None => None,
@@ -133,7 +145,21 @@ impl Exports {
         let (timestamp, catalog) = (contents.timestamp, PackedRows::of(&contents.catalog));
         let (skipped, as_of) = (may_skip.then_some(contents.skipped), past.map(system_time::show));
         let (parts, warning) = (contents.parts, warning.map(|warning| warning.message().to_owned()));
-        to_json(&Begun { backup, format: FORMAT, timestamp, taken_at, as_of, warning, catalog, parts, skipped, anchor })
+        let source = Claim::of(&shard.control().topology(), self.directory);
+        to_json(&Begun {
+            backup,
+            format: FORMAT,
+            timestamp,
+            taken_at,
+            as_of,
+            warning,
+            catalog,
+            parts,
+            skipped,
+            anchor,
+            source,
+            created,
+        })
     }
 
     /// The next page, or the last one again.
@@ -179,6 +205,12 @@ impl Exports {
         }
         Ok(json!({}))
     }
+}
+
+/// The caller keeps the snapshot open.
+async fn created(shard: &Shard, snapshot: Timestamp) -> Result<Option<Timestamp>> {
+    let read = calls::GetVersion { view: ReadView::at(snapshot), key: catalog::system_keyspace_key() };
+    Ok(shard.router().call(catalog::system_tablet(&shard.catalog()), read).await?.map(|(_, written)| written))
 }
 
 pub(super) fn to_json(answer: &impl Serialize) -> Result<Value> {

@@ -27,7 +27,7 @@ use crate::{
     error::{Error, Result},
     node::backup::{
         make::timed_name,
-        store::{Store, has_shape, is_shared_backup, random_id},
+        store::{Store, has_shape, is_shared_backup, random_id, unless_damaged},
     },
 };
 use std::{
@@ -76,17 +76,6 @@ pub(super) fn has_running_backup(store: &Store) -> Result<bool> {
 
 fn stored_chunks(store: &Store) -> Result<impl Iterator<Item = String>> {
     Ok(store.list(DATA)?.into_iter().filter(|name| has_shape(name, &[16, 64])))
-}
-
-/// Separates damage from a store that does not answer.
-fn unless_damaged<T>(read: Result<T>, damage: &mut Vec<Error>) -> Result<Option<T>> {
-    match read {
-        Err(error) if error.state() == SqlState::DATA_CORRUPTED => {
-            damage.push(error);
-            Ok(None)
-        }
-        read => read.map(Some),
-    }
 }
 
 impl Shared {
@@ -178,9 +167,9 @@ fn is_alive(store: &Store, id: &str) -> Result<bool> {
     Ok(seconds.is_some_and(|seconds| seconds.abs_diff(env::wall_seconds()) < SILENCE_SECONDS_MAX))
 }
 
-/// Deletes all but `keep` backups and the one just made. Unless another backup is running, it also deletes the unused chunks.
-pub(super) fn remove_old(store: &Store, keep: Option<usize>, made: &mut Made) -> Result<()> {
-    for name in names(store)?.iter().skip(keep.unwrap_or(usize::MAX).max(1)) {
+/// Deletes the backups of these names, except the one just made. Unless another backup is running, it also deletes the unused chunks.
+pub(super) fn remove_old(store: &Store, old: &[String], has_keep: bool, made: &mut Made) -> Result<()> {
+    for name in old {
         if store.path(name) != made.folder {
             store.delete(name)?;
             made.removed.push(store.path(name));
@@ -193,7 +182,7 @@ pub(super) fn remove_old(store: &Store, keep: Option<usize>, made: &mut Made) ->
         }
     }
     others.iter().flat_map(|id| [marker(id), heartbeat(id)]).try_for_each(|name| store.delete(&name))?;
-    if keep.is_some() || !others.is_empty() { remove_unused_chunks(store, &mut made.damage) } else { Ok(()) }
+    if has_keep || !others.is_empty() { remove_unused_chunks(store, &mut made.damage) } else { Ok(()) }
 }
 
 fn remove_unused_chunks(store: &Store, damage: &mut Vec<Error>) -> Result<()> {

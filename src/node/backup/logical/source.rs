@@ -2,6 +2,7 @@
 
 use super::{
     Verified,
+    changes::Anchor,
     chunks::{Chunk, is_full_batch},
     linked,
     manifest::{Manifest, StoredPart},
@@ -14,7 +15,7 @@ use crate::{
     error::{Error, Result},
     node::{
         Progress, Watch,
-        backup::{restore::no_backup, store::Store},
+        backup::{origin::Origin, restore::no_backup, store::Store},
     },
 };
 use std::{
@@ -77,6 +78,19 @@ impl Saved {
     /// The same for a folder of the linked layout, wherever it lies.
     pub fn in_folder(folder: &Path) -> Result<Saved> {
         Saved::open(&Store::directory(folder), "")
+    }
+
+    pub(in crate::node::backup) fn origin(&self) -> Option<Origin> {
+        self.manifest.source.clone()
+    }
+
+    pub(in crate::node::backup) fn slots(&self) -> Vec<String> {
+        Anchor::slots(self.manifest.anchor.as_ref())
+    }
+
+    /// Whether its source had no rows.
+    pub(in crate::node::backup) fn is_empty(&self) -> bool {
+        self.manifest.rows() == 0 && self.manifest.skipped.is_empty()
     }
 
     /// The verified rows of some of its chunks, in order. Several are read at once.

@@ -241,6 +241,17 @@ pub fn damaged(path: &Path, why: &str) -> Error {
         .with_hint("Use another backup, or another copy of this file. `distdb scrub` shows all damage.")
 }
 
+/// Separates damage from a store that does not answer.
+pub fn unless_damaged<T>(read: Result<T>, damage: &mut Vec<Error>) -> Result<Option<T>> {
+    match read {
+        Err(error) if error.state() == SqlState::DATA_CORRUPTED => {
+            damage.push(error);
+            Ok(None)
+        }
+        read => read.map(Some),
+    }
+}
+
 /// The error for an object that a backup needs and lacks.
 pub fn missing(path: &Path) -> Error {
     Error::corrupt(format!("the file {} is missing", path.display()))

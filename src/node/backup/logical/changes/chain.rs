@@ -20,6 +20,7 @@ use crate::{
 };
 
 const HEAD: &str = "HEAD";
+pub(super) const SLOT_PREFIX: &str = "backup_";
 
 #[derive(Clone)]
 pub(super) struct Chain {
@@ -39,7 +40,12 @@ pub(super) struct Base {
 impl Base {
     /// The complete logical backups, newest first. Each is read when it is asked for.
     pub fn all(store: &Store) -> Result<impl Iterator<Item = Result<Base>>> {
-        Ok(Saved::names(store)?.into_iter().map(move |name| {
+        Base::chosen(store, |_| true)
+    }
+
+    /// The same for some of them.
+    pub fn chosen(store: &Store, is_chosen: impl FnMut(&String) -> bool) -> Result<impl Iterator<Item = Result<Base>>> {
+        Ok(Saved::names(store)?.into_iter().filter(is_chosen).map(move |name| {
             let manifest = Saved::open(store, &name)?.manifest;
             let slots = manifest.anchor.filter(|_| manifest.skipped.is_empty()).map(|it| it.slots).unwrap_or_default();
             Ok(Base { name, timestamp: manifest.timestamp, taken_at: manifest.taken_at, slots })
@@ -80,7 +86,7 @@ impl Chain {
     }
 
     pub fn slot(&self) -> String {
-        format!("backup_{}", self.id)
+        format!("{SLOT_PREFIX}{}", self.id)
     }
 
     fn folder(&self) -> String {

@@ -2,7 +2,11 @@
 //!
 //! No page is sent twice. After any failure the command begins again at the position that it has stored.
 
-use super::{file::Change, is_streamed};
+use super::{
+    chain::SLOT_PREFIX,
+    file::{Change, is_id},
+    is_streamed,
+};
 use crate::{
     base::{
         boxed::{Boxed, boxed},
@@ -69,6 +73,12 @@ pub async fn backup_slots(shard: &Shard) -> Result<Vec<String>> {
 }
 
 impl Anchor {
+    /// The slots that `backup --follow` has named at random. Other readers choose their names, which identify nothing.
+    pub fn slots(anchor: Option<&Anchor>) -> Vec<String> {
+        let is_random = |slot: &&String| slot.strip_prefix(SLOT_PREFIX).is_some_and(is_id);
+        anchor.iter().flat_map(|anchor| &anchor.slots).filter(is_random).cloned().collect()
+    }
+
     /// Reads it at a snapshot that the caller keeps open. `None` without slots.
     pub async fn read(shard: &Shard, slots: Vec<String>, timestamp: Timestamp) -> Result<Option<Anchor>> {
         if slots.is_empty() {

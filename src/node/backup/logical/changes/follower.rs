@@ -12,7 +12,7 @@ use crate::{
     error::{Error, Result},
     kv::history::clock::ClockSample,
     node::backup::{
-        logical::{Post, invalid_response, manifest::Manifest},
+        logical::{Post, invalid_response, manifest::Manifest, probe::check_admitted},
         store::{Store, random_id},
     },
 };
@@ -28,7 +28,7 @@ const HEAD_SAMPLES_MAX: usize = 240;
 pub struct FollowOptions {
     pub interval_seconds: u64,
     pub full_every_seconds: u64,
-    /// Begin a new chain if this cluster cannot continue the location's.
+    /// Begin a new chain if this cluster cannot continue the location's, also after the backups of another source.
     pub starts_over: bool,
 }
 
@@ -75,6 +75,8 @@ pub(super) struct Follower<'a> {
     /// The slot that it has tried last, and whether a new chain has to follow that one.
     slot: Option<String>,
     has_gap: bool,
+    /// `--start-over` is yet to be used for a broken chain. It counts only once, at the start.
+    accepts_gap: bool,
     /// Before that, most errors mean that the command was started wrongly.
     has_started: bool,
     /// The last cause of a delay, and the tables outside the stream. Each is reported once.
@@ -85,7 +87,21 @@ pub(super) struct Follower<'a> {
 impl<'a> Follower<'a> {
     pub fn new(store: &'a Store, options: FollowOptions, post: Post<'a>, report: &'a dyn Fn(Notice)) -> Result<Self> {
         let (reader, (link, slot, has_gap, has_started, trouble, other_tables)) = (random_id()?, Default::default());
-        Ok(Follower { store, post, report, options, reader, link, slot, has_gap, has_started, trouble, other_tables })
+        let accepts_gap = options.starts_over;
+        Ok(Follower {
+            store,
+            post,
+            report,
+            options,
+            reader,
+            link,
+            slot,
+            has_gap,
+            accepts_gap,
+            has_started,
+            trouble,
+            other_tables,
+        })
     }
 
     /// The chain that it writes now.
@@ -145,7 +161,9 @@ impl<'a> Follower<'a> {
     fn connect(&mut self) -> Result<Link> {
         // A second command may have met the gap first, and begun the next chain.
         let mut chains = Chain::all(self.store)?;
-        if chains.is_empty() || self.has_gap && chains.first().map(Chain::slot) == self.slot {
+        let creates = chains.is_empty() || self.has_gap && chains.first().map(Chain::slot) == self.slot;
+        if creates {
+            self.check_source()?;
             Chain::create(self.store, chains.first())?;
             // Of two commands that have both created a chain, both take the same.
             chains = Chain::all(self.store)?;
@@ -155,6 +173,9 @@ impl<'a> Follower<'a> {
             chains.next().ok_or_else(|| Error::corrupt("the location does not list a file that was written"))?;
         (self.slot, self.has_gap) = (Some(chain.slot()), false);
         let is_new = chain.head()?.position == Timestamp::MIN;
+        if is_new && !creates {
+            self.check_source()?;
+        }
         for earlier in chains.filter(|_| is_new) {
             // Most are gone already, or belong to another cluster.
             let _ = self.ask("unfollow", &earlier, "drop=true");
@@ -164,8 +185,11 @@ impl<'a> Follower<'a> {
                 Error::new(SqlState::FEATURE_NOT_SUPPORTED, "this node cannot stream its changes to a backup")
                     .with_hint("Upgrade all nodes of the cluster.")
             }
-            SqlState::UNDEFINED_OBJECT => self
-                .unrelated(&format!("It has no slot {}: that was dropped, or this is another cluster.", chain.slot())),
+            SqlState::UNDEFINED_OBJECT => {
+                self.check_source().err().unwrap_or_else(|| self.broken(&format!("It has no slot {}.", chain.slot())))
+            }
+            // A node that was restored from a copy of files has the slot, but invalidated.
+            SqlState::SNAPSHOT_TOO_OLD => self.check_source().err().unwrap_or(error),
             _ => error,
         })?;
         let Acquired { format, confirmed } = serde_json::from_value(answer).map_err(invalid_response)?;
@@ -184,8 +208,13 @@ impl<'a> Follower<'a> {
         Ok(Link { chain, head, changes: Vec::new(), newest: stored, stored, stored_at: 0, has_read: false })
     }
 
-    /// Going on unasked would let `--keep` replace the backups of a lost cluster with those of an empty one.
-    fn unrelated(&self, why: &str) -> Error {
+    /// Its full backups would be refused. A node with the valid slot of a chain needs no check, since it has begun that chain.
+    fn check_source(&self) -> Result<()> {
+        check_admitted(self.store, self.options.starts_over, self.post)
+    }
+
+    /// The chain ends for a cause that the operator must know of.
+    fn broken(&self, why: &str) -> Error {
         let message = format!("this cluster cannot continue the changes in {}", self.store.path("").display());
         Error::new(SqlState::UNDEFINED_OBJECT, message)
             .with_detail(why)
@@ -201,7 +230,7 @@ impl<'a> Follower<'a> {
         let answer = self.ask("changes", &link.chain, &format!("stored={}&sample={samples}", link.stored.0))?;
         let page: Page = serde_json::from_value(answer).map_err(invalid_response)?;
         if !link.has_read && link.head.samples.last().is_some_and(|last| page.last_sample != Some(*last)) {
-            return Err(self.unrelated("It was set back to an earlier copy of its files."));
+            return Err(self.broken("It was set back to an earlier copy of its files."));
         }
         link.changes.extend(page.changes.unpack()?);
         link.head.samples.extend(page.samples);
@@ -213,7 +242,7 @@ impl<'a> Follower<'a> {
                 (self.report)(Notice::Progress("changes are being saved again".into()));
             }
         }
-        (self.link, self.has_started, self.options.starts_over) = (Some(link), true, false);
+        (self.link, self.has_started, self.accepts_gap) = (Some(link), true, false);
         page.obstacle.iter().for_each(|cause| self.note_trouble(cause));
         if let Some(tables) = page.other_tables.map(BTreeSet::from_iter) {
             for table in tables.difference(&self.other_tables) {
@@ -239,7 +268,7 @@ impl<'a> Follower<'a> {
             return Ok(false);
         }
         let is_unrelated = [SqlState::UNDEFINED_OBJECT, SqlState::DATA_CORRUPTED].contains(&state);
-        if state == SqlState::SNAPSHOT_TOO_OLD || is_unrelated && std::mem::take(&mut self.options.starts_over) {
+        if state == SqlState::SNAPSHOT_TOO_OLD || is_unrelated && std::mem::take(&mut self.accepts_gap) {
             let hint = "A new full backup follows. The times between the last saved change and that backup cannot be restored.";
             let gap = warning(format!("the backup has a gap: {}", error.message()), hint);
             (self.report)(Notice::Warning(

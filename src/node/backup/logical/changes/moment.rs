@@ -26,15 +26,15 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// The end of the changes that continue the newest full backup. `None` if there are none.
-    pub fn latest(store: &Store) -> Result<Option<Moment>> {
+    /// The end of the changes that continue the newest of these full backups. `None` if there are none.
+    pub fn latest(store: &Store, backups: &[String]) -> Result<Option<Moment>> {
         let chains = Chain::all(store)?;
         if chains.is_empty() {
             return Ok(None);
         }
         // The time of the newest backup that no chain continues. It may have skipped tables, or be of another cluster.
         let mut other_seconds = 0;
-        for base in Base::all(store)? {
+        for base in Base::chosen(store, |name| backups.contains(name))? {
             let base = base?;
             let Some(chain) = chains.iter().find(|chain| base.is_in(chain)) else {
                 other_seconds = other_seconds.max(base.taken_at);
@@ -51,11 +51,11 @@ impl Moment {
         Ok(None)
     }
 
-    /// The state at a time, from the newest full backup before it or from a named one. Fails with 72000 if the time is not covered.
-    pub fn at(store: &Store, backup: Option<&str>, micros: i64) -> Result<Moment> {
+    /// The state at a time, from the newest of these full backups before it. Fails with 72000 if the time is not covered.
+    pub fn at(store: &Store, backups: &[String], micros: i64) -> Result<Moment> {
         let (chains, mut failure) = (Chain::all(store)?, None);
-        let bases = Base::all(store)?.filter_map(|base| base.map_err(|error| failure = Some(error)).ok());
-        let bases = Vec::from_iter(bases.filter(|base| backup.is_none_or(|name| name == base.name)));
+        let bases = Base::chosen(store, |name| backups.contains(name))?;
+        let bases = Vec::from_iter(bases.filter_map(|base| base.map_err(|error| failure = Some(error)).ok()));
         let mut found: Option<Moment> = None;
         for chain in chains.iter().filter(|chain| chain.start(&bases).is_some()) {
             let Some((time, last)) = search(chain, micros).map_err(with_alternatives)? else { continue };

@@ -144,7 +144,7 @@ impl Loops<'_> {
                 check_not_stopping()?;
             }
             let answer = (self.post)(path, body)?;
-            // A backup that begins again after a restart of the node could otherwise save an empty cluster, and apply `--keep`.
+            // The changes continue only a backup that was taken while their slot was valid.
             let mut slots = answer["anchor"]["slots"].as_array().into_iter().flatten();
             if path.starts_with("/backup/begin") && !slots.any(|it| it.as_str() == Some(slot)) {
                 return Err(Error::new(SqlState::QUERY_CANCELED, "the slot is no longer valid"));
