@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Numbers are little-endian. The layout is that of a memtable's entries, so that a pack becomes part of one without being
-//! copied; the mark is where the timestamp will be, and says until then whether nothing may live at the key, and which row
+//! copied; the mark takes the place of the timestamp, and says whether nothing may live at the key, and which row
 //! of the statement's input the write comes from. Between nodes it travels as it is.
 
 use super::write::{Write, WriteKind};

@@ -221,3 +221,28 @@ fn a_large_insert_is_a_load() {
     client.batch_execute("ROLLBACK TO s; COMMIT").unwrap();
     check_indexes(&mut client, &(MANY + 1).to_string());
 }
+
+#[test]
+fn a_copy_keeps_the_keys_that_were_deleted_while_it_waited() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let (mut deleter, mut reader) = (node.connect(), node.connect());
+    deleter.batch_execute("ALTER DATABASE distdb SET default_transaction_isolation = 'read committed'").unwrap();
+    deleter.batch_execute(TABLE).unwrap();
+    copy_rows(&mut deleter, 1000..1010).unwrap();
+    reader.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t").unwrap();
+    deleter.batch_execute("BEGIN; DELETE FROM t").unwrap();
+    let mut loader = node.connect();
+    loader.batch_execute("BEGIN").unwrap();
+    let loading = spawn(move || (copy_rows(&mut loader, 0..MANY).unwrap(), loader));
+    while waiters(&node) == 0 {
+        assert!(!loading.is_finished(), "it did not wait");
+    }
+    deleter.batch_execute("COMMIT").unwrap();
+    let (copied, mut loader) = loading.join().unwrap();
+    assert_eq!(copied, MANY as u64);
+    check_indexes(&mut loader, &MANY.to_string());
+    deleter.batch_execute("VACUUM t").unwrap();
+    loader.batch_execute("COMMIT").unwrap();
+    check_indexes(&mut deleter, &MANY.to_string());
+}

@@ -85,6 +85,11 @@ impl Applying {
         self.applied
     }
 
+    /// Whether the mark is behind all records.
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
     /// How many records wait.
     #[cfg(test)]
     pub fn len(&self) -> usize {

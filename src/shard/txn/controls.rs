@@ -7,6 +7,10 @@
 pub enum Broken {
     /// A leader installs a bulk load without logging its SSTables.
     UnshippedSstables,
+    /// A bulk keeps a version from before its checks, and nothing asserts its order. Releases before 0.5 do that.
+    EarlyBulkVersions,
+    /// A load commits although a restart would replay older versions of its keys above it.
+    ReplaysOverLoads,
     /// A write does not delete the long values that its row has no more.
     LeaksLongValues,
     /// A write refers to a long value in the tree although a pending commit replaces it.

@@ -197,7 +197,7 @@ impl Follower {
                 self.end_open(transaction, &versions, in_tables);
                 if !in_tables {
                     self.resolve(&versions, Resolution::Committed(at));
-                    self.lsm.apply(writes.iter(), at, end);
+                    self.lsm.replay(writes.iter(), at, end);
                     self.retained.held.note(writes.iter(), at);
                 }
             }
@@ -211,7 +211,7 @@ impl Follower {
                 self.retained.open.borrow_mut().insert(at, transaction);
                 if !in_tables {
                     self.retained.retention.provisional.borrow_mut().open(at, transaction);
-                    self.lsm.apply(writes.iter(), at, end);
+                    self.lsm.replay(writes.iter(), at, end);
                 }
             }
             Record::Ingested { transaction, at, sstable } => {
@@ -278,7 +278,7 @@ impl Follower {
             }
             Decision::Commit(at) => {
                 self.resolve(&found.versions, Resolution::Committed(at));
-                self.lsm.apply(pairs(&found.changes), at, end);
+                self.lsm.replay(pairs(&found.changes), at, end);
                 self.retained.held.note(pairs(&found.changes), at);
             }
         }

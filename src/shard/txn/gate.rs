@@ -25,6 +25,11 @@ impl Gate {
         self.0.open.get()
     }
 
+    /// Whether both are clones of one gate.
+    pub fn is(&self, other: &Gate) -> bool {
+        Rc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Waits until it is open. May be dropped at any point.
     pub async fn wait(&self) {
         while !self.is_open() {

@@ -17,7 +17,7 @@
 use super::{
     Broken, Failure, TableUse, Transactions,
     gate::Gate,
-    load::Load,
+    load_buffer::Load,
     locks::Acquired,
     state::{Ender, Open, State},
 };

@@ -4,7 +4,7 @@
 //! that follows them in the log, and a replica that misses them gets them again from the log or in a snapshot. Followers neither
 //! sort nor compress: their flush task writes the bytes as they are (`storage/lsm/ingest.rs`).
 //!
-//! The leader installs the bulk first and logs its files afterwards, at the pace of the journal. Followers still get the versions of
+//! The leader installs the bulk first, because the files contain its version. It then builds and logs them, at the pace of the journal. Followers still get the versions of
 //! each key in order: earlier writers had their records appended before the installation, and the open version keeps later ones
 //! away until the statement has ended, which is after the last file. If the leader fails halfway, the statement fails, and no commit
 //! ever names the version. The leader's own tree may have the files before their records commit, and then gets them again in a
@@ -16,13 +16,13 @@ use super::{
 use crate::{
     base::{limits::JOURNAL_BYTES_MAX, time::Timestamp},
     error::Effect,
-    storage::lsm::Sstable,
+    storage::lsm::SharedBulk,
 };
 
 impl Transactions {
     /// Logs the SSTables of the bulk `at`, which has just been installed.
-    pub(super) async fn ship(&self, writer: &Writer, at: Timestamp, sstables: Vec<Sstable>) -> Result<(), Failure> {
-        let journal = &self.0.journal;
+    pub(super) async fn ship(&self, writer: &Writer, at: Timestamp, bulk: SharedBulk) -> Result<(), Failure> {
+        let (journal, sstables) = (&self.0.journal, bulk.into_sstables().await);
         for sstable in sstables.into_iter().filter(|_| !self.is_broken(Broken::UnshippedSstables)) {
             if sstable.bytes().len() > JOURNAL_BYTES_MAX / 2 {
                 // It ends with a very long row, and the group takes such a record only on its own.

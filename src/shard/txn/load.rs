@@ -11,15 +11,19 @@
 //! transactions that have written one of its keys, as a write does, but takes no locks: once it is installed, the open
 //! version in the tree keeps others off.
 //!
-//! Invariants: bulks of a transaction are installed one at a time and in the order of their versions; nothing waits between
-//! the last check of a bulk and its installation; older versions of its keys are behind the tree's mark by then; a transaction
-//! prepares or commits only when its bulks are saved, and a record before says how far the tree's manifests had come then: the
-//! log alone could not tell that a manifest has lost them. A replicated tablet logs the SSTables instead (`ingest.rs`).
+//! Invariants:
+//! - The bulks of a transaction are installed one at a time, and nothing waits between the last check and the installation.
+//! - A bulk's version is later than all that the tree has at that moment. Others may write its keys until then, and the checks
+//!   pass over deletes and rollbacks.
+//! - A transaction prepares or commits only when its bulks are saved, and a restart would replay no record from before them. A
+//!   record says how far the tree's manifests had come then: the log alone could not tell that a manifest has lost the bulks.
+//!   A replicated tablet logs the SSTables instead (`ingest.rs`).
 
 use super::{
-    Failure, TableUse, Transactions,
+    Broken, Failure, TableUse, Transactions,
     failure::{gone, stale},
     gate::Gate,
+    load_buffer::{Charge, Load},
     long_values::Splitter,
     pending::{HashedMap, Pending, key_hash},
     record::Encoder,
@@ -31,12 +35,10 @@ use crate::{
     base::{
         boxed::boxed, ids::TransactionId, lock_mode::LockMode, pack::Pack, row::long::storage_of_row, time::Timestamp,
     },
-    cluster::proto::PendingLoad,
     error::Error,
-    storage::lsm::{Bulk, BulkRow, Look, Newest, Sstable, View},
+    storage::lsm::{Bulk, BulkRow, Look, Newest, SharedBulk, View},
 };
-use bytes::Bytes;
-use std::{cell::Cell, ops::RangeInclusive, rc::Rc};
+use std::{ops::RangeInclusive, rc::Rc};
 
 /// Keys handled between two chances for others.
 const STEP_KEYS: usize = 64;
@@ -53,63 +55,10 @@ pub enum LoadStep {
     Keep,
 }
 
-/// What a statement has loaded and not installed.
-#[derive(Default)]
-pub struct Load {
-    statement: u32,
-    /// Few writes so far: perhaps not worth a table.
-    packs: Vec<Pack>,
-    bulk: Option<Bulk>,
-    /// The tree as the bulk was compared with it, if it was.
-    look: Option<Look>,
-    /// Bytes of packs and bulk.
-    bytes: usize,
-    charge: Option<Charge>,
-}
-
-/// A load's part of the memory that the loads on all tablets of the core take, until it is dropped.
-struct Charge {
-    total: Rc<Cell<usize>>,
-    bytes: usize,
-}
-
-impl Charge {
-    fn new(total: &Rc<Cell<usize>>, bytes: usize) -> Charge {
-        total.update(|total| total + bytes);
-        Charge { total: total.clone(), bytes }
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.total.update(|total| total - self.bytes);
-    }
-}
-
-impl Load {
-    /// Its writes, for the next leader.
-    pub(super) fn export(&self) -> Option<PendingLoad> {
-        let packs = self.bulk.iter().map(Bulk::to_pack).chain(self.packs.iter().cloned());
-        let packs: Vec<Bytes> = packs.map(|pack| pack.into_bytes().into()).collect();
-        (!packs.is_empty()).then_some(PendingLoad { statement: self.statement, packs })
-    }
-
-    /// The way back. `None` if a pack cannot be decoded.
-    pub(super) fn import(exported: &PendingLoad) -> Option<Load> {
-        let packs = exported.packs.iter().map(|bytes| Pack::from_bytes(bytes.to_vec())).collect::<Option<Vec<_>>>()?;
-        let bytes = packs.iter().map(Pack::bytes).sum();
-        Some(Load { statement: exported.statement, packs, bytes, ..Load::default() })
-    }
-
-    /// Memory in use.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-}
-
 /// Names the bulk that is being checked, or whose SSTables are being logged.
 pub struct Installing {
-    at: Timestamp,
+    /// Its version, once it is in the tree.
+    at: Option<Timestamp>,
     statement: u32,
     done: Gate,
 }
@@ -117,7 +66,6 @@ pub struct Installing {
 /// A bulk on its way into the tree. Lets the next one in when it is dropped, however that came.
 struct Turn {
     transactions: Transactions,
-    at: Timestamp,
     bytes: usize,
     done: Gate,
     _charge: Option<Charge>,
@@ -176,7 +124,7 @@ enum Begun {
 impl Open {
     /// The version of the bulk whose installation has not ended.
     pub(super) fn installing_version(&self) -> Option<Timestamp> {
-        self.installing.as_ref().map(|installing| installing.at)
+        self.installing.as_ref()?.at
     }
 
     /// Forgets what these statements have loaded and not installed; gives the bytes freed.
@@ -247,6 +195,11 @@ impl Transactions {
             writer.open(&mut self.0.state.borrow_mut())?.load.bulk.take_if(|it| !Splitter(self).concerns_bulk(it));
         let Some(mut bulk) = bulk else { return Ok(()) };
         self.arrange(&mut bulk).await?;
+        if self.0.journal.is_replicated() {
+            // The tablets of a load install in turn, so they compress now, all at once. A later write here wastes that work.
+            bulk.set_version(self.draw());
+            self.0.lsm.build_sstables(&mut bulk).await;
+        }
         let look = match self.look(writer.transaction, &bulk, None).await {
             Ok(look) => Some(look),
             Err(Stop::Open { .. }) => None,
@@ -281,11 +234,10 @@ impl Transactions {
         Ok(())
     }
 
-    /// Sorts a bulk, and returns the SSTables that have to be logged for it.
-    async fn arrange(&self, bulk: &mut Bulk) -> Result<Vec<Sstable>, Failure> {
+    async fn arrange(&self, bulk: &mut Bulk) -> Result<(), Failure> {
         self.sort(bulk).await?;
         bulk.arrange(&self.0.env).await;
-        Ok(if self.0.journal.is_replicated() { self.0.lsm.build_sstables(bulk).await } else { Vec::new() })
+        Ok(())
     }
 
     /// Whether more than a few bytes were loaded with these.
@@ -310,7 +262,10 @@ impl Transactions {
             load.packs.push(pack);
         }
         if !load.packs.is_empty() && load.bytes > self.0.options.load_bytes_min && open.buffer.is_empty() {
-            let bulk = load.bulk.get_or_insert_with(|| Bulk::new(self.draw()));
+            let bulk = load.bulk.get_or_insert_default();
+            if self.is_broken(Broken::EarlyBulkVersions) && bulk.version().is_none() {
+                bulk.set_version(self.draw());
+            }
             for pack in load.packs.drain(..) {
                 open.written.count_pack(&pack);
                 bulk.take(pack)?;
@@ -369,23 +324,22 @@ impl Transactions {
             let split = boxed(Splitter(self).split_bulk(&bulk, &View { snapshot, own })).await?;
             (bulk, look) = (split, None);
         }
-        let sstables = self.arrange(&mut bulk).await?;
+        self.arrange(&mut bulk).await?;
         self.0.lsm.room_for_bulk().await?;
         let mut hashes = None;
-        self.note_applied().await?;
         loop {
-            match self.try_install(transaction, &bulk, &mut look, hashes.as_ref()) {
+            match self.try_install(transaction, &turn, &bulk, &mut look, hashes.as_ref()) {
                 Ok(Next::Install) => break,
                 Ok(Next::Look) => match self.look(transaction, &bulk, look.take()).await {
                     Ok(looked) => look = Some(looked),
                     Err(stop) => self.get_over(writer, stop).await?,
                 },
                 Ok(Next::Hash) => hashes = Some(self.hashes(&bulk).await),
-                Ok(Next::Wait(obstacle)) => self.wait_out(writer, obstacle).await?,
+                Ok(Next::Wait(obstacle)) => self.wait_for(writer, obstacle).await?,
                 Ok(Next::Lock(key)) => {
                     let lock = WriteLock { transactions: self, writer, key: &key };
                     if let Some(obstacle) = lock.try_acquire(LockMode::of_write(false))? {
-                        self.wait_out(writer, obstacle).await?;
+                        self.wait_for(writer, obstacle).await?;
                     }
                 }
                 Err(stop) => {
@@ -398,20 +352,14 @@ impl Transactions {
         if compared_at.is_some() && compared_at < Some(self.seen_by(transaction)?.0) {
             return Err(self.conflicts(stale()));
         }
-        debug_assert!(bulk.at() == turn.at, "a bulk is installed under its own name");
-        self.install_now(transaction, bulk)?;
-        if self.0.journal.is_replicated() { self.ship(writer, turn.at, sstables).await } else { Ok(()) }
+        match self.install_now(transaction, bulk)? {
+            Some((at, shared)) => self.ship(writer, at, shared).await,
+            None => Ok(()),
+        }
     }
 
-    /// Waits for others, who may have written some of the keys before they were out of the way.
-    async fn wait_out(&self, writer: &Writer, obstacle: Obstacle) -> Result<(), Failure> {
-        self.wait_for(writer, obstacle).await?;
-        self.note_applied().await
-    }
-
-    /// Waits until the tree's mark stands behind all that was written so far. No record repeats what is loaded: a restart that
-    /// applies records anew which the tree has below it would put them above it. A replicated tablet has such records.
-    async fn note_applied(&self) -> Result<(), Failure> {
+    /// Waits until the tree's mark stands behind all that was written so far. A replicated tablet does not need that.
+    async fn note_applied(&self) -> Result<(), Error> {
         if self.0.journal.is_replicated() {
             return Ok(());
         }
@@ -431,10 +379,10 @@ impl Transactions {
         // What came while the transaction's buffer was in use goes into the next one.
         let left: usize = load.packs.iter().map(Pack::bytes).sum();
         open.load = Load { statement: load.statement, packs: load.packs, bytes: left, ..Load::default() };
-        let (at, done) = (bulk.at(), Gate::default());
-        open.installing = Some(Installing { at, statement: load.statement, done: done.clone() });
+        let done = Gate::default();
+        open.installing = Some(Installing { at: None, statement: load.statement, done: done.clone() });
         let bytes = load.bytes - left;
-        Ok(Begun::Bulk(bulk, load.look, Turn { transactions: self.clone(), at, bytes, done, _charge: load.charge }))
+        Ok(Begun::Bulk(bulk, load.look, Turn { transactions: self.clone(), bytes, done, _charge: load.charge }))
     }
 
     /// Checks keys against the tree, which may take a while: all of them, or those written since a look before.
@@ -445,7 +393,7 @@ impl Transactions {
         let looked = self.0.lsm.look(bulk, &writer, before, &mut check).await;
         if matches!(looked, Err(Stop::Failed(_))) {
             // What it has met may be on its way to the device still.
-            self.note_applied().await.map_err(Stop::Failed)?;
+            self.note_applied().await?;
         }
         looked
     }
@@ -464,7 +412,7 @@ impl Transactions {
             Stop::Failed(failure) => return Err(failure),
             Stop::Open { version, key, row } => (version, key, row),
         };
-        self.wait_out(writer, Obstacle::Version(version)).await.map_err(|failure| match failure {
+        self.wait_for(writer, Obstacle::Version(version)).await.map_err(|failure| match failure {
             Failure::Error(error) => Failure::Error(error.with_key(&key)).of_row(row),
             failure => failure,
         })
@@ -486,6 +434,7 @@ impl Transactions {
     fn try_install(
         &self,
         transaction: TransactionId,
+        turn: &Turn,
         bulk: &Bulk,
         look: &mut Option<Look>,
         hashes: Option<&HashedMap<()>>,
@@ -495,7 +444,7 @@ impl Transactions {
             let state = self.0.state.borrow();
             let open = state.open.get(&transaction).ok_or_else(gone)?;
             self.check_doom(open)?;
-            if open.installing.as_ref().is_none_or(|installing| installing.at != bulk.at()) {
+            if open.installing.as_ref().is_none_or(|installing| !installing.done.is(&turn.done)) {
                 // The statement was rolled back meanwhile.
                 return Err(gone().into());
             }
@@ -521,33 +470,42 @@ impl Transactions {
         Ok(if self.0.lsm.look_again(bulk, look, &mut check)? { Next::Install } else { Next::Look })
     }
 
-    fn install_now(&self, transaction: TransactionId, bulk: Bulk) -> Result<(), Failure> {
-        let mut state = self.0.state.borrow_mut();
-        let state = &mut *state;
-        let at = bulk.at();
+    /// Gives a bulk its version and puts it into the tree. Returns it if the replicas need it.
+    fn install_now(
+        &self,
+        transaction: TransactionId,
+        mut bulk: Bulk,
+    ) -> Result<Option<(Timestamp, SharedBulk)>, Failure> {
+        let (state, lsm) = (&mut *self.0.state.borrow_mut(), &self.0.lsm);
         let open = state.open.get_mut(&transaction).ok_or_else(gone)?;
-        let statement = open.installing.as_ref().ok_or_else(gone)?.statement;
+        let installing = open.installing.as_mut().ok_or_else(gone)?;
+        let is_unchecked = self.is_broken(Broken::EarlyBulkVersions);
+        let at = bulk.version().filter(|at| *at > lsm.newest_written() || is_unchecked).unwrap_or_else(|| self.draw());
+        if bulk.version() != Some(at) {
+            bulk.set_version(at);
+        }
+        debug_assert!(is_unchecked || bulk.keys().all(|key| lsm.version_after(key, at).is_none()), "a bulk is too old");
+        installing.at = Some(at);
+        open.spilled.push((installing.statement, at));
+        open.spilled.sort_unstable();
         for storage in bulk.storages() {
             if let Err(place) = open.spilled_storages.binary_search(&storage) {
                 open.spilled_storages.insert(place, storage);
             }
         }
-        open.spilled.push((statement, at));
-        // When the feature for SSTables is enabled during a load, earlier packs may have been spilled after the version was drawn.
-        open.spilled.sort_unstable();
         self.0.retained.retention.provisional.borrow_mut().open(at, transaction);
-        open.update_own(&self.0.lsm);
+        open.update_own(lsm);
         open.spills += 1;
+        Counters::count(&self.0.statistics.spills);
         if self.0.journal.is_replicated() {
             // Before the bulk is sealed, with an attachment that names its owner.
             self.0.retained.open.borrow_mut().insert(at, transaction);
-            self.0.lsm.install(bulk);
-        } else {
-            open.installing = None;
-            open.installed.push(self.0.lsm.install(bulk));
+            return Ok(Some((at, lsm.install_shared(bulk))));
         }
-        Counters::count(&self.0.statistics.spills);
-        Ok(())
+        open.installing = None;
+        open.installed.push(lsm.install(bulk));
+        open.is_ahead_of_replay |= !state.applying.is_empty();
+        Ok(None)
     }
 
     /// The snapshot and the versions of a transaction.
@@ -563,14 +521,20 @@ impl Transactions {
             Some(open) if open.load.bytes > 0 || open.installing.is_some() => {
                 Err(Error::internal("a bulk load was not ended"))
             }
-            Some(open) => Ok(std::mem::take(&mut open.installed)),
+            Some(open) => Ok((std::mem::take(&mut open.installed), open.is_ahead_of_replay)),
             // Whoever goes on finds that out.
-            None => Ok(Vec::new()),
+            None => Ok(Default::default()),
         };
         let saved = async {
-            let installed = installed?;
+            let (installed, is_ahead_of_replay) = installed?;
             if installed.is_empty() {
                 return Ok(());
+            }
+            // Spills, decisions and unsynced writes enter the tree before the mark passes their records. No record repeats a bulk,
+            // so their replay would put them above it.
+            if is_ahead_of_replay && !self.is_broken(Broken::ReplaysOverLoads) {
+                boxed(self.note_applied()).await?;
+                boxed(self.0.lsm.flush()).await?;
             }
             for installed in &installed {
                 boxed(self.0.lsm.saved(installed)).await?;

@@ -137,7 +137,7 @@ impl Splitter<'_> {
     /// Splits the rows of a sorted bulk. It must be installed only if the `writer` sees the newest version of each key.
     pub async fn split_bulk(self, bulk: &Bulk, writer: &View) -> Result<Bulk, Failure> {
         let stored = RowLookup::new(self.0.lsm(), Unread::all_but([]));
-        let (mut split, mut pack, mut added) = (Bulk::new(bulk.at()), Pack::default(), Changes::new());
+        let (mut split, mut pack, mut added) = (Bulk::default(), Pack::default(), Changes::new());
         for entry in bulk.entries() {
             let found;
             let old = if entry.insert || !self.concerns(entry.key, entry.value) {

@@ -71,6 +71,7 @@ mod journal;
 pub(crate) mod latest;
 mod leases;
 mod load;
+mod load_buffer;
 mod lock_keys;
 mod lock_names;
 mod locks;

@@ -76,7 +76,7 @@ impl OfflineReplica {
                 retained.sequencer.observe(at);
                 retained.open.borrow_mut().insert(at, transaction);
                 retained.retention.provisional.borrow_mut().set(at, Resolution::Open);
-                return Sstable::parse(sstable)?.for_each(|key, value| self.lsm().apply([(key, value)], at, end));
+                return Sstable::parse(sstable)?.for_each(|key, value| self.lsm().replay([(key, value)], at, end));
             }
             _ => {}
         }

@@ -52,7 +52,7 @@ impl Transactions {
     /// Whether such versions of any storage are just being installed or committed.
     pub(crate) fn are_provisional_versions_changing(&self) -> bool {
         let state = self.0.state.borrow();
-        state.open.values().any(|open| open.installing_version().is_some())
+        state.open.values().any(|open| open.installing.is_some())
             || state.pending.any(|pending| pending.spilled).is_some()
     }
 

@@ -8,7 +8,8 @@ use super::{
     deletions::{Deleted, Deletions},
     fence::Fences,
     gate::Gate,
-    load::{Installing, Load},
+    load::Installing,
+    load_buffer::Load,
     locks::{Locks, Wait},
     pending::{Pending, PendingNumber, PendingTable, key_hash},
     record::Decision,
@@ -49,7 +50,8 @@ pub struct Open {
     pub buffer: Buffer,
     /// Keys that it has locked without writing them.
     pub locked: RowLocks,
-    /// What was spilled: (statement, version), in rising order of both.
+    /// What was spilled: (statement, version), ascending. The versions ascend too, except that a bulk is later than what the
+    /// nested statements of its load have spilled.
     pub spilled: Vec<(u32, Timestamp)>,
     /// The versions in `spilled`, ascending, as readers take them.
     pub own: Rc<[Timestamp]>,
@@ -59,6 +61,8 @@ pub struct Open {
     pub load: Load,
     pub installing: Option<Installing>,
     pub installed: Vec<Installed>,
+    /// A restart would replay records from before one of those bulks.
+    pub is_ahead_of_replay: bool,
     /// Grows with every spill, so that scans notice.
     pub spills: u64,
     /// The storages that spilled keys lie in, ascending.
@@ -270,6 +274,7 @@ impl Open {
             load: Load::default(),
             installing: None,
             installed: Vec::new(),
+            is_ahead_of_replay: false,
             spills: 0,
             spilled_storages: Vec::new(),
             claims: Vec::new(),
@@ -311,13 +316,17 @@ impl Open {
     /// Must follow each change of `spilled`. After a rollback the tree must know of the decision first.
     pub fn update_own(&mut self, lsm: &Lsm) {
         self.own = self.spilled.iter().map(|(_, version)| *version).collect();
+        Rc::make_mut(&mut self.own).sort_unstable();
         lsm.note_own_versions(&self.own);
     }
 
     /// The spilled versions that statement `statement` sees.
     pub fn own_before(&self, statement: u32) -> Rc<[Timestamp]> {
-        let seen = self.spilled.partition_point(|(by, _)| *by < statement);
-        if seen == self.own.len() { self.own.clone() } else { self.own[..seen].into() }
+        let unseen = &self.spilled[self.spilled.partition_point(|(by, _)| *by < statement)..];
+        match unseen.iter().map(|(_, version)| version).min() {
+            None => self.own.clone(),
+            Some(first) => self.own[..self.own.partition_point(|version| version < first)].into(),
+        }
     }
 
     /// Remembers the tables that writes were planned with.

@@ -3,6 +3,7 @@
 use super::{
     commit_tests::{Told, ask_until_answered, seeds, small, strike, with_faults, without_batched_calls},
     cost::{Shape, with_meter_on},
+    machines::Door,
     statement_tests::{BALANCED, ask, session, shard},
     tests::{led, with_table_of},
     *,
@@ -13,6 +14,7 @@ use distdb::{
     shard::Options,
     txn::Broken,
 };
+use futures_lite::future::zip;
 use std::{cell::RefCell, ops::Range};
 use tracing::Level;
 
@@ -113,8 +115,14 @@ fn a_new_leader_has_all_rows_of_an_acknowledged_load() {
     assert!(rows_after_a_failover(serves_early) < 6000);
 }
 
-/// Makes the other machines give up their tablets to one, and counts the rows there.
+/// Counts the rows that one machine has.
 async fn count_led_by(scenario: &Scenario, leader: &Machine) -> i64 {
+    lead_all(scenario, leader).await;
+    count(scenario, leader).await
+}
+
+/// Makes the other machines give up their tablets to one.
+pub(super) async fn lead_all(scenario: &Scenario, leader: &Machine) {
     loop {
         // Again each time: a split may have made new replicas.
         for machine in &scenario.machines.all {
@@ -126,7 +134,6 @@ async fn count_led_by(scenario: &Scenario, leader: &Machine) -> i64 {
         }
         scenario.env.sleep(Duration::from_millis(100)).await;
     }
-    count(scenario, leader).await
 }
 
 /// The most memory that the memtables of the slowest follower take during some loads.
@@ -232,18 +239,44 @@ fn a_running_load_outlasts_a_handover() {
     assert!(rows_after_a_handover(forgets) < 8000);
 }
 
-/// Loads one batch after the other through any node. Some are rolled back, and some are followed by an update and a new index.
+/// Loads keys while a rival deletes them, and has the table scanned and compacted afterwards.
+async fn copy_over_deletes(door: &Door, session: &mut Session, keys: Range<u64>, step: u64) -> Result<()> {
+    let (rival, (first, last)) = (&mut door.coordinator.open_session(startup())?, (keys.start, keys.end - 1));
+    ask(rival, &format!("INSERT INTO loads SELECT g, -1, 'old' FROM generate_series({first}, {last}, {step}) g"))
+        .await?;
+    ask(rival, &format!("BEGIN; DELETE FROM loads WHERE k BETWEEN {first} AND {last}")).await?;
+    let committing = async {
+        door.env.sleep(Duration::from_millis(step)).await;
+        ask(rival, "COMMIT").await
+    };
+    zip(copy(session, keys), committing).await.0?;
+    ask(session, &format!("SELECT k FROM loads WHERE k >= {first} ORDER BY k LIMIT 1")).await?;
+    ask(rival, "VACUUM loads").await.map(drop)
+}
+
+fn startup() -> Startup {
+    Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() }
+}
+
+/// Loads one batch after the other through any node. Some are rolled back, some are followed by an update and a new index, and some
+/// meet deletes.
 async fn load_batches(mut client: Client, told: Rc<RefCell<Vec<Told>>>, is_over: Rc<Cell<bool>>) {
     while !is_over.get() {
         client.env.sleep(Duration::from_millis(client.random.below(600))).await;
         let Some(door) = client.any_door() else { continue };
-        let (batch, choice) = (told.borrow().len(), client.random.below(6));
+        let (batch, choice) = (told.borrow().len(), client.random.below(8));
+        let step = 1 + client.random.below(100);
         told.borrow_mut().push(Told::Unknown);
         let (keys, answers) = (batch as u64 * ROWS..(batch as u64 + 1) * ROWS, told.clone());
+        let env = door.env.clone();
         let loading = async move {
-            let startup = Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() };
             let loaded = async {
-                let session = &mut door.coordinator.open_session(startup)?;
+                let session = &mut door.coordinator.open_session(startup())?;
+                if choice > 4 {
+                    ask(session, "BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+                    copy_over_deletes(&door, session, keys, step).await?;
+                    return ask(session, "COMMIT").await;
+                }
                 ask(session, "BEGIN; SAVEPOINT empty").await?;
                 copy(session, keys.clone()).await?;
                 match choice {
@@ -268,7 +301,7 @@ async fn load_batches(mut client: Client, told: Rc<RefCell<Vec<Told>>>, is_over:
             };
             answers.borrow_mut()[batch] = answer;
         };
-        door.env.spawn(TaskClass::Query, loading).detach();
+        env.spawn(TaskClass::Query, loading).detach();
     }
 }
 
@@ -297,6 +330,7 @@ fn violations(plan: Plan) -> Vec<String> {
                 found.borrow_mut().extend(Told::compare(&before, &counts, ROWS as i64));
             }
         }
+        verify::check(&scenario.machines).await;
         let done = told.borrow().iter().filter(|told| **told == Told::Done).count();
         println!("seed {}: {done} of {} loads", scenario.plan.seed, told.borrow().len());
         // Long runs meet seeds whose faults let no load through.
@@ -317,5 +351,11 @@ fn loads_are_whole_and_durable_under_faults() {
 #[test]
 fn sstables_that_only_the_leader_has_are_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::UnshippedSstables);
+    assert!(!violations(Plan { adjust, faults: 2, kinds: &[Fault::ProcessKilled], ..small(0) }).is_empty());
+}
+
+#[test]
+fn bulks_below_the_deletes_of_their_keys_are_caught() {
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::EarlyBulkVersions);
     assert!(!violations(Plan { adjust, faults: 2, kinds: &[Fault::ProcessKilled], ..small(0) }).is_empty());
 }

@@ -78,6 +78,8 @@ mod lifecycle;
 mod limits;
 mod linearizable;
 #[cfg(test)]
+mod load_order_tests;
+#[cfg(test)]
 mod load_split_tests;
 #[cfg(test)]
 mod load_tests;

@@ -7,6 +7,8 @@
 //!
 //! It decides nothing about conflicts: the owner is shown the newest version of each key that the tree knows.
 //!
+//! A bulk gets its version last and in one step, so that it can be later than all that was written meanwhile (`order.rs`).
+//!
 //! Invariants: the version of a bulk is provisional and registered when it is installed; between the last look at the tree
 //! ([`Lsm::look_again`]) and [`Lsm::install`] nothing waits. Whatever takes time in proportion to a bulk's rows is done
 //! before, in small steps: others have work on this core as well.
@@ -16,6 +18,7 @@ use super::arena::{Mark, Place};
 use super::conflicts::sees_table;
 use super::engine::Engine;
 use super::head::{common_bytes, head_of};
+use super::ingest::Sstable;
 use super::lookup::{self, Held, Lookup};
 use super::memtable::Memtable;
 use super::retention::{Resolution, View};
@@ -43,10 +46,13 @@ const NEW_ENTRIES_MAX: usize = 512;
 /// What a row takes beside its bytes, until it is in tables.
 const ROW_BYTES: usize = size_of::<Row>() + 8;
 
-/// See the module.
+/// The writes of a load, from their arrival to their installation.
+#[derive(Default)]
 pub struct Bulk {
     memtable: Rc<Memtable>,
-    at: Timestamp,
+    is_arranged: bool,
+    /// Its files, if they were built for its present version.
+    pub(super) sstables: Vec<Sstable>,
     /// By the prefix of the keys: each partition of an index by itself, as sorted loads are sorted within these.
     groups: BTreeMap<u64, Group>,
     rows: usize,
@@ -117,14 +123,15 @@ impl Look {
 }
 
 impl Bulk {
-    /// An empty bulk, whose versions will stand at `at`.
-    pub fn new(at: Timestamp) -> Bulk {
-        Bulk { memtable: Rc::default(), at, groups: BTreeMap::new(), rows: 0, longest_entry: 0 }
+    /// The version of its writes, once it has one.
+    pub fn version(&self) -> Option<Timestamp> {
+        self.memtable.bulk()
     }
 
-    /// When its versions stand.
-    pub fn at(&self) -> Timestamp {
-        self.at
+    /// Gives its writes a version, or another one.
+    pub fn set_version(&mut self, at: Timestamp) {
+        self.memtable.set_bulk(at);
+        self.sstables.clear();
     }
 
     pub(super) fn memtable(&self) -> &Rc<Memtable> {
@@ -158,7 +165,7 @@ impl Bulk {
 
     /// Takes a pack's writes in.
     pub fn take(&mut self, pack: Pack) -> Result<()> {
-        if self.memtable.bulk().is_some() {
+        if self.is_arranged {
             return Err(Error::internal("a pack for a bulk that was arranged"));
         }
         let entries = pack.len();
@@ -172,7 +179,7 @@ impl Bulk {
             let number = u32::try_from(entry.row).unwrap_or_default();
             places.push((u64::from_be_bytes(*prefix), next, number, entry.insert));
             let mark = next + pack::MARK.start..next + pack::MARK.end;
-            bytes[mark].copy_from_slice(&self.at.0.to_le_bytes());
+            bytes[mark].fill(0);
             next += length;
             self.longest_entry = self.longest_entry.max(length);
         }
@@ -208,8 +215,8 @@ impl Bulk {
     }
 
     /// Makes the memtable of the sorted rows, once.
-    pub async fn arrange(&self, env: &Env) {
-        if self.memtable.bulk().is_some() {
+    pub async fn arrange(&mut self, env: &Env) {
+        if self.is_arranged {
             return;
         }
         let mut tree = Builder::default();
@@ -219,7 +226,8 @@ impl Bulk {
                 env.yield_if_needed().await;
             }
         }
-        self.memtable.load(tree, self.at);
+        self.memtable.load(tree);
+        self.is_arranged = true;
     }
 
     /// All keys, in order once it is sorted.
@@ -449,11 +457,15 @@ impl Lsm {
         self.engine().until(|snapshot| !snapshot.sealed.iter().any(|sealed| sealed.memtable.bulk().is_some())).await
     }
 
-    /// Puts an arranged bulk into the tree.
+    /// Puts an arranged bulk that has its version into the tree.
     pub fn install(&self, bulk: Bulk) -> Installed {
-        let memtable = bulk.memtable;
+        debug_assert!(bulk.is_arranged && bulk.version().is_some(), "a bulk is installed before it is ready");
+        let (at, memtable) = (bulk.version().unwrap_or_default(), bulk.memtable);
+        if !bulk.sstables.is_empty() {
+            memtable.set_sstables(bulk.sstables);
+        }
         let installed = Installed(Rc::downgrade(&memtable));
-        self.engine().install_bulk(memtable);
+        self.engine().install_bulk(memtable, at);
         installed
     }
 
@@ -517,7 +529,7 @@ mod tests {
         let env = simulation.node(Disk::new()).env();
         let steps = env.clone();
         let sorting = async move {
-            let mut bulk = Bulk::new(Timestamp(5));
+            let mut bulk = Bulk::default();
             for step in rows.chunks(7) {
                 let mut pack = Pack::default();
                 for (key, value, insert) in step {
@@ -529,7 +541,11 @@ mod tests {
                 return Err(twice.number);
             }
             bulk.arrange(&steps).await;
-            assert_eq!((bulk.memtable.bulk(), bulk.take(Pack::default()).is_err()), (Some(Timestamp(5)), true));
+            assert!(bulk.take(Pack::default()).is_err());
+            for at in [Timestamp(5), Timestamp(10)] {
+                bulk.set_version(at);
+                assert!(bulk.memtable.since(Mark::default()).all(|entry| entry.timestamp == at));
+            }
             let value = |row: &Row| bulk.memtable.entry(row.place).value.and_then(|value| value.try_into().ok());
             let rows = bulk.groups.values().flat_map(|group| &group.rows);
             let rows: Vec<(Vec<u8>, u32)> = rows

@@ -174,8 +174,7 @@ impl Engine {
         let snapshot = Rc::new(snapshot);
         let mut history = self.history.borrow_mut();
         history.push(Rc::downgrade(&snapshot));
-        let before = self.snapshot.replace(snapshot);
-        drop(before);
+        drop(self.snapshot.replace(snapshot));
         history.retain(|snapshot| snapshot.strong_count() > 0);
         self.update_usage();
     }
@@ -233,8 +232,8 @@ impl Engine {
             active.resident_bytes.update(|bytes| bytes + resident_bytes);
             (active.bytes(), active.len())
         };
-        self.applied.set(self.applied.get().max(position));
-        self.newest_applied.set(self.newest_applied.get().max(at));
+        self.applied.update(|applied| applied.max(position));
+        self.newest_applied.update(|newest| newest.max(at));
         let usage = self.account.get();
         // A memtable grows by chunks and leaves, so most writes change nothing here.
         let has_grown = (bytes != usage.active || resident_bytes > 0) && !self.closing.get();
@@ -348,10 +347,12 @@ impl Engine {
     }
 
     /// Puts a loaded memtable before all others but an empty active one: what was written so far is older.
-    pub fn install_bulk(&self, memtable: Rc<Memtable>) {
+    pub fn install_bulk(&self, memtable: Rc<Memtable>, at: Timestamp) {
         if !self.current().active.is_empty() {
             self.seal();
         }
+        memtable.note_provisional(at);
+        self.newest_applied.update(|newest| newest.max(at));
         self.count_resident(&memtable);
         self.recent.note_bulk(&memtable);
         self.cleanup.gaps.note_bulk(&memtable);

@@ -27,7 +27,7 @@ pub async fn run(engine: Rc<Engine>) {
     // What does not go on all the time is boxed: a core may have thousands of trees whose tasks only wait.
     boxed(open::wait_for_room(&engine)).await;
     while !engine.closing.get() {
-        let oldest = engine.current().sealed.last().cloned();
+        let oldest = engine.current().sealed.last().filter(|it| !it.memtable.awaits_sstables.get()).cloned();
         let Some(sealed) = oldest else {
             engine.flush_wanted.wait().await;
             continue;
@@ -163,10 +163,11 @@ mod tests {
             options.retention.provisional.borrow_mut().set(at, Resolution::Open);
             let lsm = Lsm::open(&env, options).await.unwrap();
             lsm.apply([(&key(100)[..], Some(&b"a"[..])), (&key(102)[..], None)], Timestamp(5), LogPosition(1));
-            let (mut bulk, mut pack) = (Bulk::new(at), Pack::with_capacity(64));
+            let (mut bulk, mut pack) = (Bulk::default(), Pack::with_capacity(64));
             pack.push(&key(101), Some(&b"b"[..]), true, 0);
             bulk.take(pack).unwrap();
             bulk.arrange(&env).await;
+            bulk.set_version(at);
             lsm.saved(&lsm.install(bulk)).await.unwrap();
             let statistics = lsm.statistics();
             assert_eq!((statistics.entries, statistics.level_zero_depth), (3, 1));

@@ -153,52 +153,84 @@ fn unwritten_bytes(engine: &Engine) -> usize {
     unwritten(&snapshot).map(|memtable| memtable.bytes()).sum()
 }
 
+/// Builds the SSTables of an arranged bulk.
+async fn build(engine: &Engine, memtable: &Rc<Memtable>) -> Vec<Sstable> {
+    let options = &engine.options;
+    let cuts = Cuts {
+        table_bytes: FILE_BYTES.min(options.table_bytes),
+        is_weighted: false,
+        prefix_bytes: options.table_bytes / 16,
+    };
+    let (mut sstables, mut current, mut rows) = (Vec::new(), None::<TableBuilder>, 0_usize);
+    let mut cursor = MemoryCursor::new(memtable.clone());
+    cursor.seek(&[], Timestamp::MAX);
+    while let Some(entry) = cursor.entry() {
+        sstables.extend(current.take_if(|builder| cuts.is_before(builder, entry.key)).map(Sstable::finish));
+        let builder = current.get_or_insert_with(|| {
+            let mut builder = TableBuilder::new(Shape::from(options), 0, engine.env.random_u64());
+            builder.note_provisional(entry.timestamp);
+            builder
+        });
+        builder.add(entry.key, entry.timestamp, entry.value);
+        cursor.advance();
+        rows += 1;
+        if rows.is_multiple_of(STEP_ROWS) {
+            engine.env.yield_if_needed().await;
+        }
+    }
+    sstables.extend(current.map(Sstable::finish));
+    sstables
+}
+
+/// An installed bulk whose SSTables other replicas need too. Its flush waits until this is dropped, so that they are built once.
+pub struct SharedBulk {
+    engine: Rc<Engine>,
+    memtable: Rc<Memtable>,
+}
+
+impl SharedBulk {
+    /// Builds the SSTables, unless that was done before the installation.
+    pub async fn into_sstables(self) -> Vec<Sstable> {
+        if self.memtable.sstables().is_empty() {
+            self.memtable.set_sstables(build(&self.engine, &self.memtable).await);
+            self.engine.update_usage();
+        }
+        self.memtable.sstables().to_vec()
+    }
+}
+
+impl Drop for SharedBulk {
+    fn drop(&mut self) {
+        self.memtable.awaits_sstables.set(false);
+        self.engine.flush_wanted.set();
+    }
+}
+
 impl Lsm {
-    /// Builds the SSTables of an arranged bulk, unless it has them. Its flush then writes these.
-    pub async fn build_sstables(&self, bulk: &Bulk) -> Vec<Sstable> {
-        let (engine, memtable) = (self.engine(), bulk.memtable());
-        if !memtable.sstables().is_empty() {
-            return memtable.sstables().to_vec();
-        }
-        let options = &engine.options;
-        let cuts = Cuts {
-            table_bytes: FILE_BYTES.min(options.table_bytes),
-            is_weighted: false,
-            prefix_bytes: options.table_bytes / 16,
-        };
-        let (mut sstables, mut current, mut rows) = (Vec::new(), None::<TableBuilder>, 0_usize);
-        let mut cursor = MemoryCursor::new(memtable.clone());
-        cursor.seek(&[], Timestamp::MAX);
-        while let Some(entry) = cursor.entry() {
-            sstables.extend(current.take_if(|builder| cuts.is_before(builder, entry.key)).map(Sstable::finish));
-            let builder = current.get_or_insert_with(|| {
-                let mut builder = TableBuilder::new(Shape::from(options), 0, engine.env.random_u64());
-                builder.note_provisional(bulk.at());
-                builder
-            });
-            builder.add(entry.key, bulk.at(), entry.value);
-            cursor.advance();
-            rows += 1;
-            if rows.is_multiple_of(STEP_ROWS) {
-                engine.env.yield_if_needed().await;
-            }
-        }
-        sstables.extend(current.map(Sstable::finish));
-        memtable.set_sstables(sstables.clone());
-        sstables
+    /// Builds the SSTables of an arranged bulk ahead of its installation. The bulk keeps them for as long as it keeps its version.
+    pub async fn build_sstables<'b>(&self, bulk: &'b mut Bulk) -> &'b [Sstable] {
+        bulk.sstables = build(self.engine(), bulk.memtable()).await;
+        &bulk.sstables
+    }
+
+    /// [`Lsm::install`] on the replica that builds the SSTables for all.
+    pub fn install_shared(&self, bulk: Bulk) -> SharedBulk {
+        let memtable = bulk.memtable().clone();
+        memtable.awaits_sstables.set(true);
+        self.install(bulk);
+        SharedBulk { engine: self.engine().clone(), memtable }
     }
 
     /// Adds an SSTable of the provisional version `at`, which is registered. `position` is the end of its record. Never waits.
     pub fn ingest(&self, sstable: Sstable, at: Timestamp, position: LogPosition) {
         let (engine, memtable) = (self.engine(), Memtable::default());
-        memtable.note_provisional(at);
         memtable.set_sstables(vec![sstable]);
         if !engine.current().active.is_empty() {
             // Before the position advances: the flush of the older writes must not claim this record.
             engine.seal();
         }
         self.advance(position);
-        engine.install_bulk(Rc::new(memtable));
+        engine.install_bulk(Rc::new(memtable), at);
     }
 
     /// The earliest commit whose rows cannot be read yet, because their SSTables have no files.

@@ -43,6 +43,30 @@ pub enum Lookup {
     Need(Need),
 }
 
+/// The answer of a lookup that does no I/O.
+#[derive(Clone, Debug)]
+pub enum Cached {
+    /// The newest version seen, live.
+    Found(ValueRef),
+    /// No version seen, or a tombstone.
+    Absent,
+    /// A block must be read: ask `Lsm::get`.
+    Unknown,
+}
+
+/// The newest version of a key, for conflict checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Newest {
+    /// The time it was written at (look it up in the retention if it may be provisional), and whether it is no tombstone.
+    Version {
+        at: Timestamp,
+        live: bool,
+    },
+    Absent,
+    /// A block must be read: ask `Lsm::newest`.
+    Unknown,
+}
+
 /// Something to read.
 pub struct Need {
     pub table: Rc<Table>,

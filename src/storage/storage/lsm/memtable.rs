@@ -82,8 +82,10 @@ pub struct Memtable {
     provisionals: RefCell<BTreeSet<Timestamp>>,
     /// Ranges of keys that were deleted while it was written to.
     deleted: RefCell<Vec<Rc<DeletedRange>>>,
-    /// Set once if it was loaded at once.
-    bulk: Cell<Option<Timestamp>>,
+    /// The version of all entries of a bulk, whose own timestamps are zero. Zero in other memtables.
+    bulk: Cell<Timestamp>,
+    /// Its flush waits, because the files are being built (`ingest.rs`).
+    pub awaits_sstables: Cell<bool>,
     /// The files that its flush writes, if they are built already (`ingest.rs`).
     sstables: OnceCell<Vec<Sstable>>,
     /// What its entries of resident storages will take once they are flushed.
@@ -197,19 +199,21 @@ impl Memtable {
         self.arena.adopt(entries)
     }
 
-    /// Makes an empty memtable of entries that were adopted and are in order now: of different keys, all of one provisional
-    /// version.
-    pub fn load(&self, entries: Builder, at: Timestamp) {
+    /// Makes an empty memtable of entries that were adopted and are in order now: of different keys, without timestamps.
+    pub fn load(&self, entries: Builder) {
         let (tree, entries) = entries.finish(self);
         self.tree.replace(tree);
         self.entries.set(entries);
-        self.note_provisional(at);
-        self.bulk.set(Some(at));
+    }
+
+    /// Gives all adopted entries this version.
+    pub fn set_bulk(&self, at: Timestamp) {
+        self.bulk.set(at);
     }
 
     /// The version that all entries are of, if it was loaded at once: then no key has two.
     pub fn bulk(&self) -> Option<Timestamp> {
-        self.bulk.get()
+        Some(self.bulk.get()).filter(|at| *at != Timestamp::MIN)
     }
 
     /// Sets the files that its flush writes, once.
@@ -310,7 +314,8 @@ impl Memtable {
         let value_len = u32::from_le_bytes([*v0, *v1, *v2, *v3]) as usize;
         let body = rest.get(..key_len + value_len.saturating_sub(1)).unwrap_or_default();
         let (key, value) = body.split_at(key_len.min(body.len()));
-        Entry { key, timestamp: Timestamp(u64::from_le_bytes(*t)), value: (value_len > 0).then_some(value) }
+        let timestamp = Timestamp(u64::from_le_bytes(*t) | self.bulk.get().0);
+        Entry { key, timestamp, value: (value_len > 0).then_some(value) }
     }
 
     /// The newest version of a key that the view sees, and the time it counts as written at.

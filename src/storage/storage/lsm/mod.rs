@@ -45,6 +45,7 @@ mod merge;
 mod newest_many;
 mod open;
 pub mod options;
+mod order;
 mod output;
 mod preload;
 mod recent;
@@ -74,10 +75,11 @@ pub use cursor::{Cursor, Direction, EmptyRanges, Purpose, Range, Readers, Step, 
 pub use deleted::DeletedRange;
 pub use file::{OnDamage, Table};
 pub use image::{Arriving, Image, Imaging, clear, is_tree};
-pub use ingest::Sstable;
+pub use ingest::{SharedBulk, Sstable};
 pub use inspect::{NewestVersions, sstables_of};
 pub use latest::Latest;
 pub use long::{Joiner, LongColumns, RowLookup};
+pub use lookup::{Cached, Newest};
 pub use manifest::reached::{Extent, Reached};
 pub use memory::SharedMemory;
 pub use newest_many::newest_many;
@@ -118,30 +120,6 @@ struct Inner {
     tasks: RefCell<Vec<Task<()>>>,
     /// Tasks that write no files, and may be cancelled at any point.
     optional: RefCell<Vec<Task<()>>>,
-}
-
-/// The answer of a lookup that does no I/O.
-#[derive(Clone, Debug)]
-pub enum Cached {
-    /// The newest version seen, live.
-    Found(ValueRef),
-    /// No version seen, or a tombstone.
-    Absent,
-    /// A block must be read: ask `Lsm::get`.
-    Unknown,
-}
-
-/// The newest version of a key, for conflict checks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Newest {
-    /// The time it was written at (look it up in the retention if it may be provisional), and whether it is no tombstone.
-    Version {
-        at: Timestamp,
-        live: bool,
-    },
-    Absent,
-    /// A block must be read: ask `Lsm::newest`.
-    Unknown,
 }
 
 impl Lsm {
@@ -225,15 +203,37 @@ impl Lsm {
     }
 
     /// Writes versions (user key, value or `None` for a tombstone); `position` is the end of their record in the log. Never
-    /// waits; visible at once and together. A provisional `at` must be registered in the retention before. Versions of
-    /// the same key are applied in the order of their timestamps.
+    /// waits; visible at once and together. A provisional `at` must be registered in the retention before. No key may have
+    /// a later version, which debug builds assert (`order.rs`).
     pub fn apply<'a>(
         &self,
         writes: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
         at: Timestamp,
         position: LogPosition,
     ) {
+        let check = |(key, _): &(&[u8], _)| debug_assert_eq!(self.version_after(key, at), None, "{key:?} at {at:?}");
+        self.replay(writes.into_iter().inspect(check), at, position);
+    }
+
+    /// The same for a record of a log, without the assertion. The tree may have that record and later ones already, and the
+    /// leaders of releases before 0.5 have logged versions out of order.
+    pub fn replay<'a>(
+        &self,
+        writes: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        at: Timestamp,
+        position: LogPosition,
+    ) {
         self.engine().apply(writes, at, position);
+    }
+
+    /// A version of the key that is later than `at`, as far as memory shows one. For assertions.
+    pub fn version_after(&self, key: &[u8], at: Timestamp) -> Option<Timestamp> {
+        order::version_after(self.engine(), key, at)
+    }
+
+    /// No version that has entered the tree is later, of any key and in any state.
+    pub fn newest_written(&self) -> Timestamp {
+        order::newest_written(self.engine())
     }
 
     /// Deletes all keys of a range and writes versions like [`Lsm::apply`], at the time of the range, which does not concern them.

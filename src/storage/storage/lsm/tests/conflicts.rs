@@ -26,7 +26,7 @@ fn ruled_out(lsm: &Lsm, writer: &View, storage: u32) -> u64 {
 
 /// How many rows of a bulk load are looked up.
 async fn looked_up(env: &Env, lsm: &Lsm, storage: u32, insert: bool) -> u64 {
-    let (mut bulk, mut pack, mut count) = (Bulk::new(Timestamp(90)), Pack::default(), 0);
+    let (mut bulk, mut pack, mut count) = (Bulk::default(), Pack::default(), 0);
     for row in 0..ROWS {
         pack.push(&row_key(storage, row), VALUE, insert, 0);
     }

@@ -123,11 +123,12 @@ fn a_load_does_not_overtake_a_range() {
         lsm.delete_range(range(0..10, 10), [], LogPosition(10));
         let (env, at) = (lsm.engine().env.clone(), Timestamp(20));
         retention.provisional.borrow_mut().set(at, Resolution::Open);
-        let (mut bulk, mut pack) = (Bulk::new(at), Pack::default());
+        let (mut bulk, mut pack) = (Bulk::default(), Pack::default());
         pack.push(&key(ROWS), Some(ROW), true, 1);
         bulk.take(pack).unwrap();
         assert!(bulk.sort(&env).await.is_none());
         bulk.arrange(&env).await;
+        bulk.set_version(at);
         let installed = lsm.install(bulk);
         lsm.saved(&installed).await.unwrap();
         assert_eq!((lsm.flushed(), lsm.engine().state.borrow().deleted.len()), (LogPosition(10), 1));

@@ -124,12 +124,12 @@ impl Model {
         }
         let at = self.begin_version(number);
         let writes = self.writes(Some(number));
-        let bulk = bulk_of(env, writes.iter().map(|(row, value)| (self.key(*row), value.as_deref())), at.0).await;
+        let mut bulk = bulk_of(env, writes.iter().map(|(row, value)| (self.key(*row), value.as_deref())), at.0).await;
         match self.random.below(6) {
             0 => drop(self.lsm.install(bulk)),
             1 => {
-                for sstable in self.lsm.build_sstables(&bulk).await {
-                    self.lsm.ingest(sstable, at, LogPosition(at.0));
+                for sstable in self.lsm.build_sstables(&mut bulk).await {
+                    self.lsm.ingest(sstable.clone(), at, LogPosition(at.0));
                 }
                 self.begin_scan();
                 self.lsm.flush().await.unwrap();

@@ -105,11 +105,12 @@ pub fn write_rows(lsm: &Lsm, storage: u32, rows: std::ops::Range<u64>, value: Op
 
 /// A load of these keys and values, ready to be installed or written as SSTables.
 pub async fn bulk_of(env: &Env, writes: impl IntoIterator<Item = (Vec<u8>, Option<&[u8]>)>, at: u64) -> Bulk {
-    let (mut bulk, mut pack) = (Bulk::new(Timestamp(at)), Pack::default());
+    let (mut bulk, mut pack) = (Bulk::default(), Pack::default());
     writes.into_iter().zip(0..).for_each(|((key, value), line)| pack.push(&key, value, false, line));
     bulk.take(pack).unwrap();
     assert!(bulk.sort(env).await.is_none());
     bulk.arrange(env).await;
+    bulk.set_version(Timestamp(at));
     bulk
 }
 

@@ -171,11 +171,11 @@ impl World {
 
     /// Provisional versions past the log.
     async fn load(&mut self) {
-        let (at, writes) = (self.tick(), self.batch());
+        let (began, writes) = (Timestamp(self.tick()), self.batch());
         if writes.is_empty() {
             return;
         }
-        let mut bulk = Bulk::new(Timestamp(at));
+        let mut bulk = Bulk::default();
         // In any order and in several packs.
         for (row, (key, value)) in (1..).zip(writes.iter().rev()) {
             let mut pack = Pack::default();
@@ -185,7 +185,7 @@ impl World {
         assert!(bulk.sort(&self.env).await.is_none());
         assert!(bulk.keys().eq(writes.iter().map(|(key, _)| &key[..])));
         bulk.arrange(&self.env).await;
-        let look = self.check_look(&bulk).await;
+        let look = self.check_look(&bulk, began).await;
         while self.random.one_in(2) {
             self.write();
             if self.deletions > 0 && self.random.one_in(8) {
@@ -195,10 +195,12 @@ impl World {
                 self.lsm.seal();
             }
         }
-        if self.check_newer(&bulk, look).await {
+        if self.check_newer(&bulk, look, began).await {
             // It has come too late for one of its keys.
             return;
         }
+        let at = self.tick();
+        bulk.set_version(Timestamp(at));
         // Nobody else writes these keys from here on.
         self.open_keys.insert(at, writes.iter().map(|(key, _)| key.clone()).collect());
         self.set(at, Resolution::Open);

@@ -156,8 +156,8 @@ fn a_rollback_to_a_savepoint_brings_back_only_its_own_rows() {
             if repeats {
                 (1..2000).step_by(4).for_each(|row| write_rows(&lsm, 1, row..row + 1, Some(b"job"), 5));
             }
-            // The row of the last job is then one that the reader has written itself.
-            write_rows(&lsm, 1, 1998..1999, Some(b"updated"), own[989]);
+            // The row of the last job is then one that the reader has written itself, before the version that the setup gave it.
+            lsm.replay([(&row_key(1, 1998)[..], Some(&b"updated"[..]))], Timestamp(own[989]), LogPosition(own[989]));
             if way.starts_with("large") {
                 write_rows(&lsm, 1, 5000..7000, None, own[999]);
             } else if way == "forgotten" {

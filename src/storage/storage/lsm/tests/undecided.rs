@@ -20,10 +20,10 @@ pub fn spill(lsm: &Lsm, rows: impl Iterator<Item = u64>, value: Option<&[u8]>, v
 
 pub async fn load(env: &Env, lsm: &Lsm, rows: impl Iterator<Item = u64>, version: u64, as_sstables: bool) {
     register(lsm, &[version], Resolution::Open);
-    let bulk = bulk_of(env, rows.map(|row| (row_key(1, row), Some(&b"job"[..]))), version).await;
+    let mut bulk = bulk_of(env, rows.map(|row| (row_key(1, row), Some(&b"job"[..]))), version).await;
     if as_sstables {
-        for sstable in lsm.build_sstables(&bulk).await {
-            lsm.ingest(sstable, Timestamp(version), LogPosition(version));
+        for sstable in lsm.build_sstables(&mut bulk).await {
+            lsm.ingest(sstable.clone(), Timestamp(version), LogPosition(version));
         }
         lsm.flush().await.unwrap();
     } else {

@@ -10,14 +10,14 @@ use std::{collections::BTreeMap, ops::Bound, rc::Rc};
 
 impl World {
     /// What a bulk is compared with must be what lookups of its keys say.
-    pub(super) async fn check_look(&self, bulk: &Bulk) -> Look {
+    pub(super) async fn check_look(&self, bulk: &Bulk, began: Timestamp) -> Look {
         let mut shown = BTreeMap::new();
         let mut show = |row: BulkRow<'_>, newest| {
             assert!(row.insert && row.number > 0);
             shown.insert(row.key.to_vec(), newest);
             Ok::<(), Error>(())
         };
-        let look = self.lsm.look(bulk, &View::at(bulk.at()), None, &mut show).await.unwrap();
+        let look = self.lsm.look(bulk, &View::at(began), None, &mut show).await.unwrap();
         for key in bulk.keys() {
             let newest = shown.get(key).copied().unwrap_or(Newest::Absent);
             let later = self.newest(key).await;
@@ -28,7 +28,7 @@ impl World {
 
     /// What has been written since a look must be shown by the next one, waiting or not; gives whether that is any of the
     /// bulk's keys.
-    pub(super) async fn check_newer(&self, bulk: &Bulk, look: Look) -> bool {
+    pub(super) async fn check_newer(&self, bulk: &Bulk, look: Look, began: Timestamp) -> bool {
         let (mut at_once, mut later) = (BTreeMap::new(), BTreeMap::new());
         let mut show = |row: BulkRow<'_>, newest| {
             at_once.insert(row.key.to_vec(), newest);
@@ -39,11 +39,11 @@ impl World {
             later.insert(row.key.to_vec(), newest);
             Ok::<(), Error>(())
         };
-        self.lsm.look(bulk, &View::at(bulk.at()), Some(look), &mut show).await.unwrap();
+        self.lsm.look(bulk, &View::at(began), Some(look), &mut show).await.unwrap();
         let mut newer = false;
         for key in bulk.keys() {
             let newest = self.newest(key).await;
-            let is_newer = matches!(newest, Newest::Version { at, .. } if at > bulk.at());
+            let is_newer = matches!(newest, Newest::Version { at, .. } if at > began);
             newer |= is_newer;
             for shown in [Some(&later), done.then_some(&at_once)].into_iter().flatten() {
                 assert!(shown.get(key).map_or(!is_newer, |shown| agree(self.settled(*shown), newest)), "{newest:?}");
