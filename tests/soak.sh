@@ -25,7 +25,7 @@ shortcuts() {
   scenarios "$1" "$2" "${tests[@]}"
 }
 
-# scenarios SEED SECONDS TEST...: a process runs few seeds, because a simulated node that was switched off leaves memory behind.
+# scenarios SEED SECONDS TEST...: runs eight seeds at a time, until the time is up.
 scenarios() {
   local seed=$1 until=$((SECONDS + $2)) tests=("${@:3}")
   while ((SECONDS < until)); do
