@@ -146,6 +146,24 @@ fn an_empty_node_does_not_replace_the_backups_of_a_lost_one() {
 }
 
 #[test]
+fn an_earlier_copy_of_a_data_directory_does_not_replace_its_backups() {
+    let (folder, copy) = (Folder::new(), Folder::new());
+    folder.start().kill();
+    assert!(Command::new("cp").arg("-a").arg(folder.path().join("data")).arg(copy.path()).status().unwrap().success());
+    let (real, earlier) = (folder.start(), copy.start());
+    rows(&real, FILL);
+    for place in Place::each_kind(&folder) {
+        place.backup(&real, &["--keep", "1"]);
+        assert!(place.refuses(&earlier, &["--keep", "1"]).contains("an earlier copy"));
+        let saved = place.backups().remove(0);
+        place.backup(&earlier, &["--keep", "1", "--start-over"]);
+        assert!(place.backup(&earlier, &["--keep", "1"]).contains("removed"));
+        assert_eq!((&place.backups()[0], place.backups().len()), (&saved, 2));
+        place.is_ambiguous(&earlier);
+    }
+}
+
+#[test]
 fn an_empty_cluster_does_not_replace_the_backups_of_a_lost_one() {
     let (plan, folder) = (Plan::new(), Folder::new());
     let (nodes, [plain, _, encrypted]) = (start_all(&plan), Place::each_kind(&folder));

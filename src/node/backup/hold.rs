@@ -135,7 +135,7 @@ impl Holds {
             }
         };
         shard.env().spawn(TaskClass::Background, expire).detach();
-        let (node_id, source) = (self.0.node_id.clone(), Claim::of(&shard.control().topology(), self.1.directory));
+        let (node_id, source) = (self.0.node_id.clone(), Claim::of(shard, self.1.directory));
         let moment = Moment { hold, node_id, taken_at, cores, format: crate::node::folder::FORMAT, source };
         serde_json::to_value(moment).map_err(|cause| Error::internal("a path is not valid UTF-8").with_cause(cause))
     }

@@ -145,7 +145,7 @@ impl Exports {
         let (timestamp, catalog) = (contents.timestamp, PackedRows::of(&contents.catalog));
         let (skipped, as_of) = (may_skip.then_some(contents.skipped), past.map(system_time::show));
         let (parts, warning) = (contents.parts, warning.map(|warning| warning.message().to_owned()));
-        let source = Claim::of(&shard.control().topology(), self.directory);
+        let source = Claim::of(shard, self.directory);
         to_json(&Begun {
             backup,
             format: FORMAT,

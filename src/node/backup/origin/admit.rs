@@ -60,9 +60,14 @@ pub(in crate::node::backup) fn admit(
     }
     let continued = claim.as_ref().zip(recorded.as_ref()).and_then(|(claim, (_, last))| claim.after(last));
     let is_foreign = recorded.is_some() && continued.is_none();
-    let origin = continued.or_else(|| claim.map(|claim| Origin { id: claim.id, ..Origin::default() }));
+    let last = recorded.as_ref().map(|(_, last)| last);
+    let is_behind = claim.as_ref().zip(last).is_some_and(|(claim, last)| claim.is_behind(last));
+    let origin = continued.or_else(|| claim.map(|claim| claim.first(last)));
     let mut owner = Owner { origin, slots };
     let objection = match (recorded, unrecorded) {
+        (Some((name, _)), _) if is_behind => {
+            Some(format!("{name} has a later catalog, so this node or cluster runs on an earlier copy of its data."))
+        }
         (Some((name, last)), _) if is_foreign => {
             let own = owner.origin.as_ref().map_or("too old to say which it is", |own| own.id.as_str());
             Some(format!("{name} is of the source {}, and this one is {own}.", last.id.escape_default()))

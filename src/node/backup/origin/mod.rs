@@ -8,6 +8,7 @@
 //!
 //! A single node has the random number of its data directory, and a cluster its id. A restore into a directory and `distdb recover`
 //! draw new ones, since their data may be older than the last backup. Growth keeps the directory's number as that of a member.
+//! A copy of a directory has the same number. If its catalog is older than that of the last backup, it counts as another source.
 //!
 //! Backups of releases up to 0.4 are *unrecorded*. Their catalogs can show that they are another node's, but never prove the
 //! opposite. So that evidence admits a node, and does not let it delete them.
@@ -20,7 +21,7 @@ pub use admit::Rules;
 pub(super) use admit::{Expired, Owner, admit};
 pub use select::select;
 
-use crate::{base::modes::is_default, cluster::Topology};
+use crate::{base::modes::is_default, shard::Shard};
 use serde::{Deserialize, Serialize};
 
 /// What a node says about itself when a backup begins.
@@ -30,26 +31,47 @@ pub(super) struct Claim {
     /// The ids that the members of a cluster would have as single nodes. Only a node that has grown ever was one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     members: Vec<String>,
+    catalog_version: u64,
 }
 
 impl Claim {
     /// `None` for a cluster that has no id yet. `directory` is the number of the node's data directory.
-    pub fn of(topology: &Topology, directory: u64) -> Option<Claim> {
+    pub fn of(shard: &Shard, directory: u64) -> Option<Claim> {
+        let (topology, catalog_version) = (shard.control().topology(), shard.catalog().version());
         let (id, members) = match topology.is_replicated() {
             true => (topology.id.0, topology.members.values().map(|member| member.folder).collect()),
             false => (directory, Vec::new()),
         };
         let text = |id: u64| format!("{id:016x}");
-        (id != 0).then(|| Claim { id: text(id), members: members.into_iter().map(text).collect() })
+        (id != 0).then(|| Claim { id: text(id), members: members.into_iter().map(text).collect(), catalog_version })
     }
 
-    /// What to record in the backup that follows one of `last`. `None` if that is another node's or cluster's.
+    /// What to record in the backup that follows one of `last`. `None` if that has another source.
     fn after(&self, last: &Origin) -> Option<Origin> {
-        if self.id == last.id {
-            return Some(last.clone());
+        let next = Origin { catalog_version: self.catalog_version, ..last.clone() };
+        if self.is_behind(last) {
+            None
+        } else if self.id == last.node_or_cluster() {
+            Some(next)
+        } else {
+            self.is_or_was(last).then(|| Origin { id: self.id.clone(), grown_from: Some(last.id.clone()), ..next })
         }
-        let grown = || Origin { id: self.id.clone(), grown_from: Some(last.id.clone()), ..last.clone() };
-        self.members.contains(&last.id).then(grown)
+    }
+
+    /// What to record in its first backup. An outdated copy gets an id of its own, or it could delete the backups of its original.
+    fn first(&self, last: Option<&Origin>) -> Origin {
+        let suffix = last.filter(|last| self.is_behind(last)).map(|last| format!("-{}", last.catalog_version));
+        let id = self.id.clone() + &suffix.unwrap_or_default();
+        Origin { id, catalog_version: self.catalog_version, ..Origin::default() }
+    }
+
+    /// Whether it runs on an earlier copy of the data that `last` is of.
+    fn is_behind(&self, last: &Origin) -> bool {
+        self.is_or_was(last) && self.catalog_version < last.catalog_version
+    }
+
+    fn is_or_was(&self, last: &Origin) -> bool {
+        self.members.iter().chain([&self.id]).any(|id| id == last.node_or_cluster())
     }
 }
 
@@ -57,6 +79,8 @@ impl Claim {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Origin {
     id: String,
+    #[serde(default)]
+    catalog_version: u64,
     /// The id of the single node that has become this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     grown_from: Option<String>,
@@ -66,6 +90,11 @@ pub(super) struct Origin {
 }
 
 impl Origin {
+    /// The id without the suffix of [`Claim::first`].
+    fn node_or_cluster(&self) -> &str {
+        self.id.split_once('-').map_or(self.id.as_str(), |(id, _)| id)
+    }
+
     /// Whether a backup of `other` is known to be of this node or cluster.
     fn includes(&self, other: &Origin) -> bool {
         self.id == other.id || self.grown_from.as_ref() == Some(&other.id)
