@@ -314,7 +314,7 @@ impl Refusal {
         if let Refusal::NoLogin = self {
             let message = format!("role \"{user}\" is not permitted to log in");
             return Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message)
-                .with_hint("An administrator can allow it with ALTER ROLE … LOGIN.");
+                .with_hint("An administrator, such as the user \"distdb\", can allow it with ALTER ROLE … LOGIN.");
         }
         Error::new(SqlState::INVALID_PASSWORD, format!("password authentication failed for user \"{user}\""))
             .with_hint("Check the user name and the password.")
