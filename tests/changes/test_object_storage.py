@@ -212,7 +212,7 @@ def another_source(place: Place) -> None:
     assert place.keys() == keys
     place.backup("--keep", 1, "--start-over")
     says(place.backup("--keep", 1), "removed", "--keep leaves")
-    restore = ["restore", place.url, "--http-port", place.node.http_port]
+    restore = ["restore", place.url, "--http-port", str(place.node.http_port)]
     says(place.run(*restore, fails=True), source, "--source")
     place.run(*restore, "--source", source)
     assert place.node.sql(CONTENT.format("large")) == real.sql(CONTENT.format("large"))
@@ -434,7 +434,7 @@ def encrypted_directory(servers: Servers) -> None:
     assert node.value("SELECT count(*) FROM large") == 100
     assert node.value("SELECT id FROM app.ranged WHERE name = 'name 7'") == 7
     says(servers.distdb("backup", place, "--http-port", node.http_port, fails=True), "no key is given")
-    again = ["backup", place, "--http-port", node.http_port, "--keep", 1]
+    again = ["backup", str(place), "--http-port", str(node.http_port), "--keep", "1"]
     says(servers.distdb(*again, env=env, fails=True), "records no source", "--start-over")
     assert counts(servers.distdb(*again, "--start-over", env=env))[1] > 0
     _, backup = sorted(place.glob("backup-*"))
