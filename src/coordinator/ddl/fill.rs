@@ -257,6 +257,8 @@ async fn each_row(
     boxed(sample::cut(execution, (&scan, into), &maker)).await?;
     // The table is fenced: its version needs no check.
     let mut loader = Loader::new(execution.connection.catalog(), Vec::new());
+    let expressions = maker.assignments.iter().map(|(_, value)| value).chain(&maker.index_values);
+    loader.is_interleaved = RoutineCalls::of(expressions) != RoutineCalls::None;
     match load_each(execution, (scan, into), &maker, &mut loader).await {
         Ok(()) => Ok(()),
         Err(error) => Err(fail_load(execution, &loader.flight(), error).await),

@@ -22,7 +22,7 @@ use crate::{
     },
     error::{Error, Result},
     kv::Loader,
-    sql::{edit::from_query::Fill, names::quote},
+    sql::{access::Need, edit::from_query::Fill, names::quote},
 };
 
 /// Gives the number of rows, if the command tag reports it.
@@ -148,6 +148,7 @@ async fn open_definition(execution: &mut Execution<'_>, view: &View, before: &st
 async fn load(execution: &mut Execution<'_>, table: &Table, mut rows: Cursor) -> Result<u64> {
     let catalog = execution.connection.catalog();
     let mut loader = Loader::new(catalog.clone(), Vec::new());
+    loader.is_interleaved = rows.statement.needs.iter().any(|need| matches!(need, Need::Routine { .. }));
     let loading = async {
         let layout = layout(&catalog, table)?;
         let mut count = 0;

@@ -50,8 +50,8 @@ pub struct Open {
     pub buffer: Buffer,
     /// Keys that it has locked without writing them.
     pub locked: RowLocks,
-    /// What was spilled: (statement, version), ascending. The versions ascend too, except that a bulk is later than what the
-    /// nested statements of its load have spilled.
+    /// What was spilled: (statement, version), ascending. The versions ascend too, unless a coordinator of release 0.4 has
+    /// run nested statements during a load.
     pub spilled: Vec<(u32, Timestamp)>,
     /// The versions in `spilled`, ascending, as readers take them.
     pub own: Rc<[Timestamp]>,

@@ -240,20 +240,39 @@ fn a_restart_replays_no_delete_above_a_load() {
     assert!(rows_by_key_after_a_power_cut(|options| options.transactions.broken = Some(Broken::ReplaysOverLoads)) < 10);
 }
 
-/// The bulk's version is later than those of the nested statements, although its statement is earlier.
+/// It writes a row now and then, and once loads many. That load succeeds, fails, or is rolled back afterwards.
+const NESTING: &str = "CREATE FUNCTION nest(g int, way text) RETURNS text LANGUAGE plpgsql AS $$BEGIN
+    IF g % 100 = 0 THEN INSERT INTO notes VALUES (-g, repeat('n', 500)); END IF;
+    IF g = 1200 THEN BEGIN
+        INSERT INTO notes SELECT CASE way WHEN 'duplicate' THEN x % 1900 ELSE x END, repeat('n', 300) FROM generate_series(1, 2000) x;
+        IF way = 'raise' THEN RAISE 'undo'; END IF;
+    EXCEPTION WHEN unique_violation OR raise_exception THEN NULL; END; END IF;
+    RETURN repeat('v', 3000); END$$";
+
 #[test]
-fn a_load_and_the_writes_of_its_nested_statements_are_all_seen() {
+fn a_load_and_the_loads_of_its_routines_stay_apart() {
+    let outer = [
+        "CREATE TABLE made AS SELECT g, nest(g, WAY) FROM generate_series(1, 2000) g",
+        "CREATE MATERIALIZED VIEW made AS SELECT g, nest(g, WAY) FROM generate_series(1, 2000) g",
+        "CREATE TABLE made AS SELECT g, '' AS nest FROM generate_series(1, 2000) g; ALTER TABLE made ALTER nest TYPE text USING nest(g, WAY)",
+    ];
     for shape in SHAPES {
-        with_meter_of(Plan { adjust: large_bulks, ..small(1) }, shape, async |meter| {
-            let note = "CREATE FUNCTION note(n int) RETURNS text LANGUAGE plpgsql AS
-                $$BEGIN IF n % 50 = 0 THEN INSERT INTO notes VALUES (n, repeat('n', 500)); END IF; RETURN repeat('v', 300); END$$";
-            meter.setup(&["CREATE TABLE notes (n int PRIMARY KEY, pad text)", note]).await;
+        with_meter_of(Plan { adjust: large_bulks, ..small(1) }, shape, async move |meter| {
+            meter.setup(&["CREATE TABLE notes (n int PRIMARY KEY, pad text)", NESTING]).await;
             let session = &mut meter.session(0, 0);
-            run(session, "BEGIN; CREATE TABLE made AS SELECT g, note(g) FROM generate_series(1, 6000) g").await;
-            for end in ["SELECT 1", "COMMIT"] {
-                run(session, end).await;
-                assert_eq!(ask(session, "UPDATE made SET g = g + 1").await.unwrap(), "UPDATE 6000");
-                assert_eq!(ask(session, "UPDATE notes SET pad = 'new'").await.unwrap(), "UPDATE 120");
+            for script in outer {
+                for (way, notes) in [("'keep'", 2020), ("'duplicate'", 20), ("'raise'", 20)] {
+                    run(session, &format!("BEGIN; {}", script.replace("WAY", way))).await;
+                    for end in ["SELECT 1", "COMMIT"] {
+                        run(session, end).await;
+                        let counts =
+                            "SELECT count(*) FROM made WHERE nest > '' UNION ALL SELECT count(*) FROM notes ORDER BY 1";
+                        let expected = format!("Int8({})\nInt8({})\nSELECT 2", notes.min(2000), notes.max(2000));
+                        assert_eq!(ask(session, counts).await.unwrap(), expected, "{shape:?} {script} {way} {end}");
+                    }
+                    let kind = if script.contains("VIEW") { "MATERIALIZED VIEW" } else { "TABLE" };
+                    run(session, &format!("DROP {kind} made; TRUNCATE notes")).await;
+                }
             }
         });
     }

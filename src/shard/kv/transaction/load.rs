@@ -29,6 +29,8 @@ use std::{
 
 /// Room that a pack has for the write that fills it.
 const LAST_WRITE_BYTES: usize = 4 << 10;
+/// An interleaved load is sent in parts of this size, which is enough for SSTables.
+const PART_BYTES: usize = 4 << 20;
 
 /// The bulk writes of one statement, which must not write any of their keys in another way.
 pub struct Loader {
@@ -41,6 +43,11 @@ pub struct Loader {
     flight: Rc<InFlight>,
     /// See [`WriteBatch::ignores_snapshot`](super::WriteBatch::ignores_snapshot).
     pub ignores_snapshot: bool,
+    /// Routines run between its rows. A tablet has one load for each transaction, so it would mix these rows with those of a nested
+    /// load, and roll both back together. Such a load holds its packs back, and sends them in parts that it ends at once.
+    pub is_interleaved: bool,
+    /// The full packs of the next part.
+    held: Vec<(TabletId, Pack)>,
 }
 
 /// Packs that are not answered yet.
@@ -62,6 +69,8 @@ impl Loader {
             full: Vec::new(),
             flight: Rc::default(),
             ignores_snapshot: false,
+            is_interleaved: false,
+            held: Vec::new(),
         }
     }
 
@@ -104,16 +113,32 @@ impl Loader {
     /// Sends the packs that are full.
     pub async fn send_full(&mut self, transaction: &mut Transaction, lock_timeout: Option<Duration>) -> Result<()> {
         while let Some(tablet) = self.full.pop() {
+            self.held.extend(self.packs.insert(tablet, new_pack()).map(|pack| (tablet, pack)));
+        }
+        if !self.is_interleaved {
+            self.send_held(transaction, lock_timeout).await
+        } else if self.held.iter().map(|(_, pack)| pack.bytes()).sum::<usize>() >= PART_BYTES {
+            boxed(self.finish(transaction, lock_timeout)).await
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn send_held(&mut self, transaction: &mut Transaction, lock_timeout: Option<Duration>) -> Result<()> {
+        for (tablet, pack) in std::mem::take(&mut self.held) {
             self.flight.at_most(LOAD_PACKS_MAX - 1).await?;
-            if let Some(pack) = self.packs.insert(tablet, new_pack()) {
-                self.launch(transaction, tablet, pack, LoadStep::More, lock_timeout);
-            }
+            self.launch(transaction, tablet, pack, LoadStep::More, lock_timeout);
         }
         Ok(())
     }
 
     /// Sends what is left, and waits until the tablets have checked and kept all of it.
     pub async fn finish(&mut self, transaction: &mut Transaction, lock_timeout: Option<Duration>) -> Result<()> {
+        if self.is_interleaved {
+            // The last number may be that of a nested statement which was rolled back.
+            transaction.begin_statement();
+            self.send_held(transaction, lock_timeout).await?;
+        }
         self.flight.at_most(0).await?;
         let mut rest = std::mem::take(&mut self.packs);
         let tablets: Vec<TabletId> = rest.keys().copied().collect();
