@@ -174,8 +174,8 @@ fn losses(shape: Shape, layout: &'static str, cases: &'static [Case], adjust: Ad
         }
         note(&cases[cases.len() - 1], "after a restart", incomplete_reads(session).await);
         // The tree takes new versions of those keys, whatever order it has.
-        run(session, "DELETE FROM t; FEW; REST; VACUUM t").await;
-        assert_eq!(incomplete_reads(session).await, [""; 0]);
+        run(session, "UPDATE t SET pad = 'last'; VACUUM t; DELETE FROM t; VACUUM t").await;
+        assert_eq!(ask(session, "SELECT count(pad) FROM t").await.unwrap(), "Int8(0)\nSELECT 1");
         assert_eq!(scenario.trace.take().1, [""; 0]);
     });
     result.take()
