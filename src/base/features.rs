@@ -113,6 +113,8 @@ features! {
     ChangeStreams = 36, "change_streams";
     /// Tables have a time to live for their rows.
     RowExpiry = 37, "row_expiry";
+    /// Functions, keys and calls that correct wrong results of release 0.4.
+    CorrectedResults = 38, "corrected_results";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.
