@@ -142,9 +142,16 @@ released_program() {
 }
 export -f released_program
 
-part_sql() { on_nodes "a node" check_one_node 1 start --data-dir "$work/data" --memory 1GiB; }
+# A small table of a new node lies on one core, and a hash table on all.
+part_sql() {
+  on_nodes "a node" check_one_node 1 start --data-dir "$work/data" --memory 1GiB
+  on_nodes "a node with hash tables" check_briefly 1 start --data-dir "$work/hashed" --memory 1GiB --defaults distdb
+}
 
-part_cluster() { on_nodes "three nodes" check_three_nodes 3 demo --dir "$work/cluster"; }
+part_cluster() {
+  on_nodes "three nodes" check_briefly 3 demo --dir "$work/cluster"
+  on_nodes "three nodes with hash tables" check_briefly 3 demo --dir "$work/cluster-hashed" --defaults distdb
+}
 
 # They take minutes, so tests/soak.sh runs them on three nodes.
 part_applications() { on_nodes "a node for applications" check_clients 1 start --data-dir "$work/applications" --memory 1GiB; }
@@ -169,8 +176,8 @@ check_one_node() {
   compare 300 "$1: random sessions with and without shortcuts" "$addresses" --shortcuts 8 --seed 1 --shrink 0
 }
 
-# Every statement costs three nodes' work, so tests/soak.sh runs the other files of PostgreSQL.
-check_three_nodes() { check_sql "$1" pg/transactions/ 333 3; }
+# In a cluster every statement costs three nodes' work, so tests/soak.sh runs the other files of PostgreSQL there.
+check_briefly() { check_sql "$1" pg/transactions/ 333 3; }
 
 # check_sql NAME PREFIX QUERIES SCRIPTS: runs the external SQL files in PREFIX, and compares with PostgreSQL.
 check_sql() {

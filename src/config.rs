@@ -130,6 +130,7 @@ pub struct NodeConfig {
     /// How files and sockets are reached.
     pub io_backend: IoBackend,
     /// Those of the first databases, and of later ones that name none. A node does not start if others are in use already.
+    /// With `None` an existing node keeps its own, and a new one in a program gets [`Defaults::Postgres`].
     pub defaults: Option<Defaults>,
     /// `--defaults scalable`: PostgreSQL's defaults, and `partitioning = 'auto'` for new tables.
     pub scalable: bool,

@@ -31,9 +31,9 @@ start_nodes() {
   cat "$work/status"
 }
 
-# start_scalable HOW_MANY ARGUMENTS...: the same with the defaults `scalable`, and with tables that split while they are tiny.
-start_scalable() {
-  start_nodes "$@" --defaults scalable &&
+# start_splitting HOW_MANY ARGUMENTS...: the same, with tables that split while they are tiny.
+start_splitting() {
+  start_nodes "$@" &&
     target/checked/distdb setting set auto-split-bytes 256 --http-port "$http_port" &&
     target/checked/distdb setting set hot-spot-interval 1 --http-port "$http_port"
 }
@@ -62,7 +62,7 @@ start_postgres() {
 
 stop_postgres() { [ -z "$postgres" ] || { as_postgres pg_ctl -D "$postgres" -m immediate -s stop || true; rm -rf "$postgres"; }; }
 
-show_logs() { tail -n 40 "$work/nodes.log" "$work"/cluster/*.log 2> /dev/null || true; }
+show_logs() { tail -n 40 "$work/nodes.log" "$work"/cluster*/*.log 2> /dev/null || true; }
 
 # Installs PostgreSQL 18 and SeaweedFS for tests/changes, unless their variables are set. They stay off the PATH, where other
 # tests expect PostgreSQL 15.

@@ -38,7 +38,7 @@ scenarios() {
 }
 
 # writes SEED COUNT: so many scripts of random writes, and of sessions with and without shortcuts, against PostgreSQL on one node.
-# Then as many others on three.
+# Then as many others on three. These use hash tables; `scalable` has the others.
 writes() (
   source tests/servers.sh
   compare() {
@@ -48,8 +48,8 @@ writes() (
     stop_nodes
   }
   python3 -m venv "$work/python" && "$work/python/bin/pip" install -q 'psycopg[binary]==3.3.11' && start_postgres &&
-    start_nodes 1 start --data-dir "$work/data" --memory 1GiB && compare "$1" "$2" &&
-    start_nodes 3 demo --dir "$work/cluster" && compare $(($1 + $2)) "$2" && exit $status
+    start_nodes 1 start --data-dir "$work/data" --memory 1GiB --defaults distdb && compare "$1" "$2" &&
+    start_nodes 3 demo --dir "$work/cluster" --defaults distdb && compare $(($1 + $2)) "$2" && exit $status
 )
 
 # The external SQL files and clients, and the test applications, on three nodes. `.ci/run --full` runs them on one, and installs what they need.
@@ -62,11 +62,11 @@ applications() (
   stop_nodes && exit $status
 )
 
-# scalable SEED COUNT: the test applications and the comparisons with PostgreSQL, on a node whose tables place themselves.
+# scalable SEED COUNT: the test applications and the comparisons with PostgreSQL, on a node whose tables split and move.
 scalable() (
   source tests/servers.sh
   python3 -m venv "$work/python" && "$work/python/bin/pip" install -q 'psycopg[binary]==3.3.11' && start_postgres &&
-    start_scalable 1 start --data-dir "$work/data" --memory 1GiB --cores 3 || exit 1
+    start_splitting 1 start --data-dir "$work/data" --memory 1GiB --cores 3 || exit 1
   for mode in "--queries=$(($2 * 100)) --pause=2" "--writes=$2" "--shortcuts=$2"; do
     "$work/python/bin/python" -B tools/differential/run.py "$addresses" "$postgres_address" --seed "$1" $mode || status=1
   done

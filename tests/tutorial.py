@@ -22,7 +22,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 PAGE = Path(__file__).resolve().parents[1] / "docs/tutorial.md"
-DEMO = "distdb demo --defaults scalable"
+DEMO = "distdb demo"
 NODES = 3
 # The page's ports of the first node, and the distance between the UDP ports of the demo's nodes.
 PG_PORT, HTTP_PORT, UDP_STRIDE = 5433, 8000, 32

@@ -98,7 +98,7 @@ class Run:
             binaries = {"": self.options.distdb, report.BEFORE: self.options.before}
             for shape, (suffix, binary) in itertools.product(shapes, binaries.items()):
                 if binary:
-                    defaults = self.options.before_defaults if suffix else self.options.defaults
+                    defaults = (suffix and self.options.before_defaults) or self.options.defaults
                     node = servers.distdb(machine, shape + suffix, shape, binary, defaults)
                     self.servers.append(stack.enter_context(node))
             yield
@@ -338,8 +338,8 @@ def parse() -> argparse.Namespace:
     add("--memory-mib", type=positive, default=1024, help="of each node, and PostgreSQL's shared_buffers")
     add("--distdb", type=absolute, default=release / "distdb")
     add("--before", type=absolute, help="another distdb binary, which takes turns too (not in the library rows)")
-    add("--defaults", help="that flag of distdb, such as scalable")
-    add("--before-defaults", help="the same for the binary of --before")
+    add("--defaults", default="scalable", help="that flag of distdb")
+    add("--before-defaults", help="another one for the binary of --before")
     add("--loadtest", type=absolute, default=release / "loadtest")
     add("--compare", type=absolute, help="tools/compare with RocksDB; by default it is built")
     add("--peers", type=absolute, default=ROOT / "target" / "peers", help="where the peers are, or are installed")

@@ -75,7 +75,7 @@ pub struct Demo {
     /// File with the first password of the administrator distdb; or set DISTDB_PASSWORD
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Defaults of the databases, chosen at the first start: distdb, postgres or scalable
+    /// Defaults of the databases, chosen at the first start: scalable, postgres or distdb [default: scalable]
     #[arg(long, value_name = "NAME")]
     defaults: Option<String>,
     /// The defaults, and the address, password and TLS settings of the client ports.
@@ -128,7 +128,7 @@ impl Demo {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
                 .with_hint("Fix what stopped the other nodes, or start over with another --dir."));
         }
-        let mut node = Node::start(self.config(1))?;
+        let mut node = Node::start_server(self.config(1))?;
         self.await_others(&mut others, "/ready", |_, answer| answer["ready"] == true)?;
         let has_records = samples::load(&node, self.example)?;
         let router = (self.example == Some(Example::Router)).then(|| self.start_router()).transpose()?;

@@ -141,10 +141,10 @@ pub const SETTINGS: &[Setting] = &[
         key: "defaults",
         flag: "defaults",
         value: "NAME",
-        help: "Defaults of the databases, chosen at the first start: distdb; postgres, for READ COMMITTED, \
-               Unicode case rules and sequences that increase across nodes; or scalable, which is postgres with \
-               partitioning = 'auto' for new tables",
-        default: "as stored; at first distdb",
+        help: "Defaults of the databases, chosen at the first start: scalable, for READ COMMITTED, Unicode case \
+               rules, sequences that increase across nodes and tables that spread as they grow; postgres, which has \
+               hash tables instead; or distdb, which has hash tables, REPEATABLE READ and the locale C",
+        default: "as stored; at first scalable",
     },
     Setting {
         key: "replication_factor",

@@ -99,9 +99,13 @@ pub use crate::sql::{
 pub struct Coordinator(Rc<Core>, Rc<key_value::KeyValueState>);
 
 impl Coordinator {
-    /// Stores `--defaults`, or fails if others apply. Call it on the first core, before any core serves.
-    pub fn settle_defaults(&self, wanted: crate::catalog::Preset, is_joining: bool) -> Boxed<'_, Result<()>> {
-        boxed(async move { jobs::defaults::settle(&self.0, wanted, is_joining).await })
+    /// Stores the defaults, or fails if the flag contradicts them. Call it on the first core, before any core serves.
+    pub fn settle_defaults(
+        &self,
+        wanted: crate::catalog::Preset,
+        choice: crate::catalog::defaults::Choice,
+    ) -> Boxed<'_, Result<()>> {
+        boxed(async move { jobs::defaults::settle(&self.0, wanted, choice).await })
     }
 
     /// Pauses the expiry of all rows. Call it at the first start of a restored node, before its jobs.

@@ -55,6 +55,9 @@ pub struct Identity {
     /// It was restored from a backup, whose replication slots are yet to be invalidated, and its row expiry paused.
     #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub is_restored: bool,
+    /// It is new, and has neither served nor joined a running cluster. So its databases may still lack their first defaults.
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
+    pub is_founding: bool,
 }
 
 impl Identity {
@@ -209,6 +212,14 @@ pub fn finish_migration(folder: &Path) -> Result<Identity> {
     relabel(folder, |found| Identity { is_migrating: false, ..found })
 }
 
+/// Records that the databases have their defaults.
+pub async fn end_founding(env: &Env, folder: &Path) -> Result<()> {
+    match read_identity(env, folder).await? {
+        Some(found) if found.is_founding => Identity { is_founding: false, ..found }.write(env, folder).await,
+        _ => Ok(()),
+    }
+}
+
 fn relabel(folder: &Path, change: impl FnOnce(Identity) -> Identity + Send + 'static) -> Result<Identity> {
     let folder = folder.to_path_buf();
     env::glommio::block_on(move |env| async move {
@@ -278,7 +289,7 @@ pub async fn identify(env: &Env, config: &NodeConfig) -> Result<Identity> {
         }
         None => {
             let new = new_identity(env, &config.node_id, config.cores as u16, FORMAT);
-            let new = Identity { is_member: config.names_a_cluster(), ..new };
+            let new = Identity { is_member: config.names_a_cluster(), is_founding: true, ..new };
             new.write(env, folder).await.map(|()| new)
         }
     }

@@ -66,6 +66,7 @@ pub mod client;
 #[doc(hidden)]
 pub mod cluster;
 mod cores;
+mod defaults;
 mod door;
 mod drivers;
 #[doc(hidden)]
@@ -176,6 +177,11 @@ impl Node {
         Node::start_observed(config, Host::Library, &|_| {})
     }
 
+    /// The same for a node of the `distdb` program, which begins with other settings than an embedded one.
+    pub(crate) fn start_server(config: NodeConfig) -> Result<Node> {
+        Node::start_observed(config, Host::Server, &|_| {})
+    }
+
     /// `launched` gets the queues of the cores before they serve, through which another thread can stop the start.
     fn start_observed(config: NodeConfig, host: Host, launched: &dyn Fn(&[Sender<Command>])) -> Result<Node> {
         // All that can be told without changing anything comes first.
@@ -253,9 +259,8 @@ impl Node {
                 config: NodeConfig { cpus: cpus.clone(), ..config.clone() },
                 cores: cores as u16,
                 is_resizing: folder.target_cores.is_some(),
-                is_restored: folder.is_restored,
+                first: first_start(folder, host, is_new && cluster.is_none()),
                 directory: folder.folder,
-                hot_spot_interval: host.hot_spot_interval().filter(|_| is_new && cluster.is_none()),
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),
                 registry: registry.clone(),
@@ -422,11 +427,19 @@ impl Drop for Node {
     }
 }
 
+fn first_start(folder: &folder::Identity, host: Host, is_new_single: bool) -> serve::FirstStart {
+    serve::FirstStart {
+        is_restored: folder.is_restored,
+        hot_spot_interval: host.hot_spot_interval().filter(|_| is_new_single),
+        defaults: folder.is_founding.then(|| host.first_defaults()),
+    }
+}
+
 /// Runs a node until SIGINT or SIGTERM.
 pub fn run(config: NodeConfig) -> Result<()> {
     env::shutdown::install().map_err(|error| Error::io("cannot wait for signals", error))?;
     let _glommio = env::backend::select_glommio();
-    let mut node = match Node::start_observed(config, Host::Server, &|_| {}) {
+    let mut node = match Node::start_server(config) {
         Err(error) if error.state() == SqlState::ADMIN_SHUTDOWN => {
             tracing::info!("{error}");
             return Ok(());

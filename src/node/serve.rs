@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     base::{ids::ShardId, limits},
-    catalog::Catalog,
+    catalog::{Catalog, Preset},
     cluster::Change,
     config::NodeConfig,
     control::unless_shut_down,
@@ -55,12 +55,9 @@ pub struct Start {
     pub cores: u16,
     /// Whether rows have yet to move to those cores.
     pub is_resizing: bool,
-    /// Whether this is the first start of a restored data directory.
-    pub is_restored: bool,
+    pub first: FirstStart,
     /// The random number of the data directory, which the backups of a single node record.
     pub directory: u64,
-    /// What a new single node stores as this setting before it serves. A cluster has it in its first topology.
-    pub hot_spot_interval: Option<u64>,
     pub sequencer: Arc<Sequencer>,
     pub cluster: Option<Arc<Cluster>>,
     pub registry: Registry,
@@ -77,6 +74,17 @@ pub struct Start {
     pub divergent: Option<DivergentRows>,
     /// Its part of the clients that come by the Unix socket.
     pub local: Option<LocalPart>,
+}
+
+/// What a node has to store before it serves for the first time.
+#[derive(Clone, Copy, Default)]
+pub struct FirstStart {
+    /// Whether its data directory was restored.
+    pub is_restored: bool,
+    /// That setting of a new single node. A cluster has it in its first topology.
+    pub hot_spot_interval: Option<u64>,
+    /// The defaults to assume, if the folder may be that of a founder.
+    pub defaults: Option<Preset>,
 }
 
 /// What a core is told, in order.
@@ -152,8 +160,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     stage.replace(Stage::Waiting(shard.clone()));
     let mut core = Core { env, config, shard, coordinator, security, stage, http, recorder: None };
     if id == ShardId(0)
-        && let Some(Err(error)) =
-            orders.unless_stopped(core.lead_start(&commands, start.hot_spot_interval, start.is_restored)).await
+        && let Some(Err(error)) = orders.unless_stopped(core.lead_start(&commands, start.first)).await
     {
         return report_failure(&reports, error);
     }
@@ -374,12 +381,8 @@ struct Core {
 
 impl Core {
     /// The first core's part of the start: when every shard has recovered, the catalog goes to all, and then they serve.
-    async fn lead_start(
-        &self,
-        commands: &[Sender<Command>],
-        hot_spot_interval: Option<u64>,
-        is_restored: bool,
-    ) -> Result<()> {
+    async fn lead_start(&self, commands: &[Sender<Command>], first: FirstStart) -> Result<()> {
+        let FirstStart { is_restored, hot_spot_interval, defaults } = first;
         self.shard.control().start_node().await?;
         Box::pin(super::migrate::run(&self.shard)).await?;
         if is_restored {
@@ -390,10 +393,7 @@ impl Core {
             let change = Change::Set { name: "hot_spot_interval".into(), value: hot_spot_interval };
             Box::pin(self.shard.control().change_topology(change)).await?;
         }
-        if let Some(defaults) = self.config.preset() {
-            let is_joining = !self.config.token.is_empty();
-            Box::pin(self.coordinator.settle_defaults(defaults, is_joining)).await?;
-        }
+        Box::pin(super::defaults::settle(&self.coordinator, &self.config, defaults)).await?;
         Box::pin(security::settle(&self.security, &self.config, &self.coordinator)).await?;
         for core in commands {
             // A core that failed has reported it; its queue is closed.

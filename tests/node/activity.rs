@@ -29,7 +29,7 @@ fn wait_for(client: &mut Client, text: &str, expected: &str) {
 
 #[test]
 fn a_node_shows_its_activity() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     check([&node, &node, &node]);
 }

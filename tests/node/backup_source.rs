@@ -260,7 +260,8 @@ fn backups_without_a_source_admit_only_the_node_that_continues_them() {
 /// another node. Each has one more row than the one before.
 #[test]
 fn the_sources_of_the_fixture_are_told_apart() {
-    let folder = Folder::new();
+    // A table is restored only into a database with the locale of its own.
+    let folder = Folder::hashed();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats/backups/sources-1.tar.xz");
     assert!(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(folder.path()).status().unwrap().success());
     let (node, place) = (folder.start(), Place::new(&folder, "backups", &[]));

@@ -41,9 +41,14 @@ pub fn cert(arguments: &[&str], certs: &Path) {
 }
 
 impl Plan {
+    /// With hash tables, which lie on all nodes.
     pub fn new() -> Plan {
+        Plan::with_folder(Folder::hashed())
+    }
+
+    pub fn with_folder(folder: Folder) -> Plan {
         let ports = (0..NODES).map(|_| free_ports(CORES)).collect();
-        let plan = Plan { folder: Folder::new(), ports, flags: &[] };
+        let plan = Plan { folder, ports, flags: &[] };
         plan.make_certificates();
         plan
     }
@@ -84,12 +89,12 @@ impl Plan {
     pub fn start_under(&self, commands: String, number: usize) -> JoinHandle<Node> {
         let (nodes, port) = (self.nodes(), self.ports[number].to_string());
         let (data, certs) = (self.folder.path().join(format!("data{number}")), self.certs());
-        let more = self.flags;
+        let more = self.folder.flags(self.flags);
         thread::spawn(move || {
             let (name, certs) = (format!("node{number}"), certs.display().to_string());
             let cores = CORES.to_string();
             let flags = ["--node-id", &name, "--certs-dir", &certs, "--cluster-nodes", &nodes, "--port", &port];
-            let flags = [&flags[..], &["--cores", &cores], more].concat();
+            let flags = [&flags[..], &["--cores", &cores], &more].concat();
             Node::start_under(&commands, data, &flags)
                 .unwrap_or_else(|output| panic!("node {number} did not start:\n{output}"))
         })
@@ -107,7 +112,9 @@ pub fn with_tables(nodes: Vec<Node>) -> Vec<Node> {
     let mut client = nodes[0].connect();
     client.batch_execute("CREATE TABLE kept (id int8 PRIMARY KEY, twice int8 NOT NULL, note text)").unwrap();
     client.batch_execute("CREATE INDEX ON kept (twice)").unwrap();
-    client.batch_execute("CREATE TABLE accounts (id int PRIMARY KEY, balance int8 NOT NULL)").unwrap();
+    client
+        .batch_execute("CREATE TABLE accounts (id int PRIMARY KEY, balance int8 NOT NULL) PARTITION BY HASH (id)")
+        .unwrap();
     let accounts: Vec<String> = (0..ACCOUNTS).map(|id| format!("({id}, {BALANCE})")).collect();
     // Through another node: what one has made, all know.
     let mut client = nodes[1 % nodes.len()].connect();

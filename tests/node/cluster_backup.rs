@@ -126,7 +126,7 @@ fn start_two_nodes(plan: &Plan) -> Vec<Node> {
 
 #[test]
 fn three_nodes_under_load_are_restored_into_two_and_into_one() {
-    let (plan, folder) = (Plan::new(), Folder::new());
+    let (plan, folder) = (Plan::new(), Folder::hashed());
     let (mut nodes, place) = (cluster::start_all(&plan), folder.path().join("backups"));
     set_up(&nodes[0]);
     rows(&nodes[0], "INSERT INTO large SELECT n, repeat(md5(n::text), 8) FROM generate_series(101, 8000) n");
@@ -194,7 +194,7 @@ fn fixture(folder: &Folder) -> PathBuf {
 
 #[test]
 fn the_fixture_is_restored_whole() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let (place, fresh) = (fixture(&folder), folder.start());
     assert!(done(&["scrub", "--data-dir", text(&place)]).contains("nothing is damaged"));
     set_up(&fresh);
@@ -233,7 +233,7 @@ fn interrupt_restore(node: &Node, backup: &Path) {
 
 #[test]
 fn damaged_and_interrupted_backups_and_restores_change_nothing() {
-    let (folder, other) = (Folder::new(), Folder::new());
+    let (folder, other) = (Folder::hashed(), Folder::hashed());
     let (source, target) = (folder.start(), other.start());
     let (place, new) = (folder.path().join("backups"), folder.path().join("new"));
     set_up(&source);

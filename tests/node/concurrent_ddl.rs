@@ -60,7 +60,7 @@ fn a_change_of_the_owner_conflicts_with_other_changes_of_the_object(nodes: &[Nod
 
 #[test]
 fn schema_changes_follow_concurrent_commits_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let nodes = [folder.start()];
     a_running_statement_follows_the_changes_that_concern_it(&nodes);
     a_change_of_the_owner_conflicts_with_other_changes_of_the_object(&nodes);

@@ -118,7 +118,7 @@ fn check_all(nodes: &[&Node]) {
 
 #[test]
 fn an_index_is_built_beside_writers_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check_all(&[&folder.start()]);
 }
 

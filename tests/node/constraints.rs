@@ -147,7 +147,7 @@ fn check_all(nodes: &[&Node]) {
 
 #[test]
 fn constraints_hold_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check_all(&[&folder.start()]);
 }
 

@@ -124,7 +124,7 @@ const PARTS: [fn(&[Node]); 4] = [concurrent_index, validation, index_on_a_parent
 
 #[test]
 fn schema_changes_take_weak_locks_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let nodes = [folder.start()];
     for part in PARTS {
         part(&nodes);

@@ -5,7 +5,9 @@ use crate::{
     harness::{Folder, Node},
     shell::{distdb, url},
 };
+use distdb::Config;
 use postgres::{Client, NoTls, SimpleQueryMessage};
+use std::fs;
 
 const BEHAVIOUR: &str =
     "CREATE TEMPORARY SEQUENCE s; SELECT current_setting('transaction_isolation'), lower('É'), reloptions
@@ -56,12 +58,91 @@ fn databases_that_are_in_use_keep_their_defaults() {
     node.kill();
     let refused = folder.start_with(&["--defaults", "postgres"]).err().unwrap();
     assert!(refused.contains("CREATE DATABASE name DEFAULTS postgres"), "{refused}");
-    assert_eq!(ask(&folder.start_with(&["--defaults", "distdb"]).unwrap(), "distdb", BEHAVIOUR), AS_RELEASED);
+    assert_eq!(preset(&folder.start_with(&["--defaults", "scalable"]).unwrap()), "scalable");
+}
+
+/// The defaults that the node's first database and a new one show by their behaviour.
+#[track_caller]
+fn preset(node: &Node) -> &'static str {
+    ask(node, "distdb", "CREATE DATABASE probe");
+    let method =
+        "CREATE TABLE probe (k int PRIMARY KEY); SELECT partitioning FROM system.tables WHERE table_name = 'probe';
+        DROP TABLE probe";
+    let [first, new] = ["distdb", "probe"].map(|name| (ask(node, name, BEHAVIOUR), ask(node, name, method)));
+    ask(node, "distdb", "DROP DATABASE probe");
+    assert_eq!(first, new);
+    match (&*new.0, &*new.1) {
+        (LIKE_POSTGRES, "auto") => "scalable",
+        (LIKE_POSTGRES, "hash") => "postgres",
+        (AS_RELEASED, "hash") => "distdb",
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_new_server_is_scalable_and_the_flag_can_change_that_until_it_is_used() {
+    let folder = Folder::new();
+    let node = folder.start();
+    assert_eq!(preset(&node), "scalable");
+    node.kill();
+    folder.start_with(&["--defaults", "distdb"]).unwrap().kill();
+    assert_eq!(preset(&folder.start()), "distdb");
+}
+
+#[test]
+fn a_new_embedded_node_has_hash_tables_also_when_a_server_opens_it() {
+    let folder = Folder::new();
+    let config = Config { cores: 2, memory_bytes: 256 << 20, ..Config::embedded(folder.path().join("data")) };
+    distdb::Node::start(config).unwrap().stop().unwrap();
+    assert_eq!(preset(&folder.start()), "postgres");
+}
+
+/// Gives a node a directory that has a label and no stored defaults, as a first start leaves it that has not come far.
+fn start_labelled(folder: &Folder, more: &str) -> Node {
+    let data = folder.path().join("data");
+    for shard in ["shard_0", "shard_1", "wal/shard_0", "wal/shard_1"] {
+        fs::create_dir_all(data.join(shard)).unwrap();
+    }
+    fs::write(data.join("NODE"), format!("node_id = 'node1'\nformat = 2\nshards = 2\nfolder = 7\n{more}")).unwrap();
+    folder.start()
+}
+
+#[test]
+fn an_interrupted_first_start_gets_the_new_defaults_and_an_empty_node_of_a_release_does_not() {
+    assert_eq!(preset(&start_labelled(&Folder::new(), "is_founding = true")), "scalable");
+    assert_eq!(preset(&start_labelled(&Folder::new(), "")), "distdb");
+}
+
+#[test]
+fn a_restored_backup_brings_its_defaults_unless_the_flag_has_chosen() {
+    let (source, backups) = (Folder::new(), Folder::new());
+    let (node, location) = (start_labelled(&source, ""), backups.path().to_str().unwrap());
+    let succeed = |words: &[&str]| {
+        let done = distdb(words, b"");
+        assert_eq!(done.status, 0, "{}", done.err);
+    };
+    succeed(&["backup", location, "--logical", "--http-port", &node.http_port.to_string()]);
+
+    let target = Folder::new();
+    let node = target.start();
+    succeed(&["restore", location, "--http-port", &node.http_port.to_string()]);
+    node.kill();
+    assert_eq!(preset(&target.start()), "distdb");
+
+    let target = Folder::new();
+    succeed(&["restore", location, "--data-dir", target.path().join("data").to_str().unwrap()]);
+    assert_eq!(preset(&target.start_with(&["--cores", "1"]).unwrap()), "distdb");
+
+    let target = Folder::new();
+    let node = target.start_with(&["--defaults", "postgres"]).unwrap();
+    succeed(&["restore", location, "--http-port", &node.http_port.to_string()]);
+    ask(&node, "distdb", "CREATE DATABASE later");
+    assert_eq!(["distdb", "later"].map(|name| ask(&node, name, BEHAVIOUR)), [AS_RELEASED, LIKE_POSTGRES]);
 }
 
 #[test]
 fn ids_of_a_new_cluster_increase_across_nodes_and_restarts() {
-    let plan = Plan { flags: &["--defaults", "postgres"], ..Plan::new() };
+    let plan = Plan::with_folder(Folder::new());
     let starting: Vec<_> = (0..NODES).map(|number| plan.start(number)).collect();
     let mut nodes: Vec<Node> = starting.into_iter().map(|node| node.join().unwrap()).collect();
     ask(&nodes[0], "distdb", "CREATE TABLE event (id bigint GENERATED ALWAYS AS IDENTITY (CACHE 1))");
@@ -76,12 +157,12 @@ fn ids_of_a_new_cluster_increase_across_nodes_and_restarts() {
     nodes.push(plan.start(0).join().unwrap());
     ids.extend(nodes.iter().chain(&nodes).map(insert));
     assert!(ids.is_sorted_by(|before, after| before < after), "{ids:?}");
-    assert_eq!(ask(&nodes[2], "distdb", BEHAVIOUR), LIKE_POSTGRES);
+    assert_eq!(preset(&nodes[2]), "scalable");
 }
 
 #[test]
 fn the_usual_locales_are_shown_and_honoured() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let cases = [
         ("LOCALE 'POSIX'", "c|C|C||B a é|éß"),
@@ -114,7 +195,7 @@ fn scalable_is_stored_and_a_dump_keeps_each_partitioning() {
         CREATE MATERIALIZED VIEW c AS SELECT * FROM a";
     ask(&node, "distdb", schema);
     let dump = distdb(&["dump", &url(&node)], b"");
-    assert!(dump.status == 0 && dump.err.contains("DEFAULTS scalable"), "{}", dump.err);
+    assert!(dump.status == 0 && !dump.err.contains("DEFAULTS"), "{}", dump.err);
     for defaults in ["scalable", "distdb"] {
         let copy = format!("copy_{defaults}");
         ask(&node, "distdb", &format!("CREATE DATABASE {copy} DEFAULTS {defaults}"));
@@ -124,6 +205,15 @@ fn scalable_is_stored_and_a_dump_keeps_each_partitioning() {
         let methods = "SELECT partitioning FROM system.tables WHERE schema_name = 'public' ORDER BY table_name";
         assert_eq!(ask(&node, &copy, methods), "auto|hash|auto");
     }
+}
+
+#[test]
+fn a_dump_of_the_former_defaults_names_them() {
+    let folder = Folder::new();
+    let node = folder.start();
+    ask(&node, "distdb", "CREATE DATABASE old DEFAULTS distdb");
+    let dump = distdb(&["dump", &format!("postgresql://127.0.0.1:{}/old", node.pg_port)], b"");
+    assert!(dump.status == 0 && dump.err.contains("DEFAULTS distdb LC_COLLATE 'C'"), "{}", dump.err);
 }
 
 #[test]

@@ -320,7 +320,7 @@ pub fn start_single(folder: &Folder, port: u16) -> (Node, PathBuf) {
 
 #[test]
 fn a_driver_and_a_router_serve_a_single_node() {
-    let (folder, port) = (Folder::new(), free_ports(2));
+    let (folder, port) = (Folder::hashed(), free_ports(2));
     let (node, certs) = start_single(&folder, port);
     create_namespaces(&node);
     check_calls(&connect(port, &certs), "direct");

@@ -118,7 +118,7 @@ fn frames_in_closed_loop<T>(node: &Node, keys: &[String], rounds: usize, call: i
 
 #[test]
 fn a_steady_load_shares_frames() {
-    let (folder, port) = (Folder::new(), free_ports(2));
+    let (folder, port) = (Folder::hashed(), free_ports(2));
     let (node, certs) = start_single(&folder, port);
     let (client, keys) = (connect(port, &certs).async_client(""), keys("", IN_FLIGHT));
     block_on(client.get_many(&keys));
@@ -132,7 +132,7 @@ fn a_steady_load_shares_frames() {
 
 #[test]
 fn operations_in_flight_share_frames() {
-    let (folder, port) = (Folder::new(), free_ports(2));
+    let (folder, port) = (Folder::hashed(), free_ports(2));
     let (node, certs) = start_single(&folder, port);
     let (router, keys) = (Router::start(port, &certs), keys("", IN_FLIGHT));
     for port in [port, router.1] {
@@ -150,7 +150,7 @@ fn operations_in_flight_share_frames() {
 
 #[test]
 fn last_write_wins_writes_share_frames_and_keep_their_own_results() {
-    let (folder, port) = (Folder::new(), free_ports(2));
+    let (folder, port) = (Folder::hashed(), free_ports(2));
     let (node, certs) = start_single(&folder, port);
     let definition = serde_json::json!({ "name": "lww", "replication": "multi", "index_fields": ["color"] });
     assert_eq!(Api::new(node.http_port).call("POST", "/namespaces", definition).0, 201);
@@ -189,7 +189,7 @@ fn last_write_wins_writes_share_frames_and_keep_their_own_results() {
 /// A call is first polled with one waker and then awaited with another, or dropped. More wait than all batches hold.
 #[test]
 fn callers_that_wait_for_room_or_leave_delay_no_others() {
-    let (folder, port) = (Folder::new(), free_ports(2));
+    let (folder, port) = (Folder::hashed(), free_ports(2));
     let (node, certs) = start_single(&folder, port);
     let (client, keys) = (connect(port, &certs).async_client(""), keys("", 50));
     assert_eq!(states(block_on(client.put_many(keys.iter().zip(&keys)))), ["ok"; 50]);
@@ -234,7 +234,7 @@ pub fn check_that_a_cluster_takes_batches(routed: &KvClient, router_port: u16, c
 
 #[test]
 fn batches_are_bounded_in_both_directions() {
-    let (folder, port) = (Folder::new(), free_ports(2));
+    let (folder, port) = (Folder::hashed(), free_ports(2));
     let (_node, certs) = start_single(&folder, port);
     let (router, get) = (Router::start(port, &certs), || vec![item("k", None)]);
     let refused = [
@@ -263,7 +263,7 @@ fn batches_are_bounded_in_both_directions() {
 /// A client that runs into its own timeout gets an error with an unknown effect, and no result of any item.
 #[test]
 fn a_router_ends_the_parts_for_a_silent_node_before_its_client_gives_up() {
-    let (folder, port) = (Folder::new(), free_ports(2));
+    let (folder, port) = (Folder::hashed(), free_ports(2));
     let (node, certs) = start_single(&folder, port);
     let router = Router::start(port, &certs);
     let while_stopped = |call: fn(kv::BatchRequest) -> Call| {

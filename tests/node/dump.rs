@@ -94,7 +94,7 @@ fn every_kind_of_object_is_restored() {
 
 #[test]
 fn all_modes_move_from_one_node_to_three_and_back() {
-    let (folders, plan) = ([Folder::new(), Folder::new()], Plan::new());
+    let (folders, plan) = ([Folder::new(), Folder::new()], Plan::with_folder(Folder::new()));
     let first = folders[0].start();
     done(psql(&first, MODES));
     let (expected, script) = (contents(&first), done(dump(&first, &[])));
@@ -360,7 +360,7 @@ fn a_later_pg_dumpall_sees_the_grantors_that_postgresql_accepts() {
 
 #[test]
 fn pg_dump_keeps_the_order_of_sequences() {
-    let (folder, other) = (Folder::new(), Folder::new());
+    let (folder, other) = (Folder::hashed(), Folder::hashed());
     let (source, target) = (folder.start(), other.start());
     let schema = "CREATE SEQUENCE plain; CREATE SEQUENCE ticket ORDER; COMMENT ON SEQUENCE ticket IS 'in turn';
         CREATE TABLE event (id int GENERATED ALWAYS AS IDENTITY (ORDER))";

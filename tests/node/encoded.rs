@@ -96,7 +96,7 @@ fn outcomes(node: &Node) -> Vec<Result<Vec<String>, Vec<String>>> {
 
 #[test]
 fn bytes_between_cores_change_no_answer() {
-    let (plain, encoded) = (Folder::new(), Folder::new());
+    let (plain, encoded) = (Folder::hashed(), Folder::hashed());
     let values = outcomes(&plain.start());
     let bytes = outcomes(&encoded.start_encoded());
     for (statement, (values, bytes)) in STATEMENTS.iter().zip(values.iter().zip(&bytes)) {

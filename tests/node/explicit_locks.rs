@@ -160,7 +160,7 @@ const PARTS: [fn(Pair<'_>); 5] = [row_locks, job_queue, table_locks, advisory_lo
 
 #[test]
 fn sessions_of_one_node_lock_and_notify() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let nodes = [folder.start()];
     for part in PARTS {
         part(Pair::new(&nodes));

@@ -23,7 +23,7 @@ fn start(folder: &Folder) -> Node {
 
 #[test]
 fn a_change_waits_for_writers_and_new_writers_wait_for_it() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     for change in [
         "ALTER TABLE t ADD COLUMN c int DEFAULT 5",
@@ -58,7 +58,7 @@ fn a_change_waits_for_writers_and_new_writers_wait_for_it() {
 
 #[test]
 fn truncate_and_drop_wait_and_a_writer_that_waited_meets_what_is_left() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut open = node.connect();
     open.batch_execute("BEGIN; UPDATE t SET b = 1 WHERE a = 1").unwrap();
@@ -78,7 +78,7 @@ fn truncate_and_drop_wait_and_a_writer_that_waited_meets_what_is_left() {
 
 #[test]
 fn a_wait_for_writers_ends_by_timeout_and_cancel_and_leaves_nothing() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut open, mut client) = (node.connect(), node.connect());
     open.batch_execute("BEGIN; UPDATE t SET b = 1").unwrap();
@@ -115,7 +115,7 @@ fn a_wait_for_writers_ends_by_timeout_and_cancel_and_leaves_nothing() {
 
 #[test]
 fn a_circle_of_writers_and_changes_is_a_deadlock() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut one, mut two) = (node.connect(), node.connect());
     one.batch_execute("CREATE TABLE u (a int PRIMARY KEY); INSERT INTO u VALUES (1), (2), (3), (4)").unwrap();
@@ -139,7 +139,7 @@ fn a_circle_of_writers_and_changes_is_a_deadlock() {
 #[test]
 fn indexes_made_under_load_have_every_row() {
     const CLIENTS: u64 = 3;
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (stop, number) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(100)));
     let clients: Vec<_> = (0..CLIENTS)
@@ -190,7 +190,7 @@ fn start_two(folder: &Folder) -> Node {
 
 #[test]
 fn a_table_with_new_rows_from_the_ground_up_is_not_taken_for_an_empty_one() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_two(&folder);
     let (mut open, mut changer) = (node.connect(), node.connect());
     let count = "SELECT count(*) FROM t";
@@ -231,7 +231,7 @@ fn a_table_with_new_rows_from_the_ground_up_is_not_taken_for_an_empty_one() {
 
 #[test]
 fn a_snapshot_from_before_an_index_finds_its_rows_without_it() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_two(&folder);
     let (mut open, mut changer) = (node.connect(), node.connect());
     let prepared = open.prepare("SELECT a FROM t WHERE b = $1").unwrap();

@@ -139,7 +139,7 @@ fn check_changing_rows(nodes: &[Node], client: &mut Client) {
 
 #[test]
 fn on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check(&[folder.start()]);
 }
 

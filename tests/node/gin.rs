@@ -127,7 +127,7 @@ fn check_rows_read(node: &Node) {
 
 #[test]
 fn entries_follow_their_rows_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     check_rows_read(&node);
     check_beside_a_writer(&[&node]);

@@ -23,11 +23,25 @@ const FIXTURE_PORTS: std::ops::Range<u16> = 23_900..23_940;
 /// A folder that outlives the processes that use it.
 pub struct Folder {
     directory: TempDir,
+    /// The value of `--defaults` for its nodes.
+    defaults: Option<&'static str>,
 }
 
 impl Folder {
+    /// Its nodes have the defaults of `distdb start`.
     pub fn new() -> Folder {
-        Folder { directory: TempDir::new().expect("a temporary folder") }
+        Folder { directory: TempDir::new().expect("a temporary folder"), defaults: None }
+    }
+
+    /// Its nodes have the defaults `distdb`. Even a small table then lies on all cores, so statements must cross between them.
+    pub fn hashed() -> Folder {
+        Folder { defaults: Some("distdb"), ..Folder::new() }
+    }
+
+    /// These flags, and the folder's defaults unless they name others.
+    pub fn flags<'a>(&self, flags: &[&'a str]) -> Vec<&'a str> {
+        let defaults = self.defaults.filter(|_| !flags.contains(&"--defaults"));
+        flags.iter().copied().chain(defaults.into_iter().flat_map(|name| ["--defaults", name])).collect()
     }
 
     pub fn path(&self) -> &Path {
@@ -41,13 +55,13 @@ impl Folder {
 
     /// The same, where the cores speak to each other as nodes do.
     pub fn start_encoded(&self) -> Node {
-        let started = Node::start_under("DISTDB_ENCODE_ALL=1", self.path().join("data"), &[]);
+        let started = Node::start_under("DISTDB_ENCODE_ALL=1", self.path().join("data"), &self.flags(&[]));
         started.unwrap_or_else(|output| panic!("the node did not start:\n{output}"))
     }
 
     /// Starts a node with more flags; what it printed, if it ended instead of serving.
     pub fn start_with(&self, flags: &[&str]) -> Result<Node, String> {
-        Node::start(self.path().join("data"), flags)
+        Node::start(self.path().join("data"), &self.flags(flags))
     }
 }
 

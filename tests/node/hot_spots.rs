@@ -183,7 +183,7 @@ pub fn find_and_cool(nodes: &[Node]) {
 
 #[test]
 fn the_calls_of_the_library_count() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let config =
         distdb::Config { cores: 2, memory_bytes: 128 << 20, ..distdb::Config::embedded(folder.path().join("data")) };
     let node = distdb::Node::start(config).unwrap();

@@ -273,7 +273,7 @@ fn check_reads(node: &Node, other: &Node) {
 
 #[test]
 fn an_implicit_transaction_commits_all_its_work_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     check_commits(&node);
     check_commits_of_functions(&node);
@@ -293,7 +293,7 @@ fn an_implicit_transaction_commits_all_its_work_in_a_cluster() {
 
 #[test]
 fn reads_by_key_are_part_of_their_implicit_transaction_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     check_reads(&node, &node);
 }

@@ -4,7 +4,7 @@ use crate::{harness::Folder, monitoring::request};
 
 #[test]
 fn over_sql_and_http() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (sender, notices) = std::sync::mpsc::channel();
     let mut config = node.door.parse::<postgres::Config>().unwrap();

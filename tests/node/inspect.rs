@@ -14,7 +14,7 @@ use std::{
 
 /// A folder with tables and logs of a node that has stopped.
 fn filled() -> Folder {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client
@@ -134,7 +134,7 @@ fn damaged_files_are_named_and_do_no_harm() {
 
 #[test]
 fn a_running_node_is_checked_without_false_alarms() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let data = folder.path().join("data");
     node.connect().batch_execute("CREATE TABLE t (a INT8 PRIMARY KEY, b STRING)").expect("a table");

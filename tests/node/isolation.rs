@@ -220,7 +220,7 @@ fn check_anomalies(nodes: &[Node]) {
 
 #[test]
 fn each_level_prevents_its_anomalies_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check_anomalies(&[folder.start()]);
 }
 
@@ -232,7 +232,7 @@ fn each_level_prevents_its_anomalies_across_nodes() {
 
 #[test]
 fn read_committed_never_fails_on_hot_rows_and_can_be_the_default() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0), (2, 0)").unwrap();

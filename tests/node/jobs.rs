@@ -93,7 +93,7 @@ fn moves_show_their_progress_and_are_cancelled() {
 
 #[test]
 fn a_single_node_cancels_a_move_or_says_that_it_has_ended() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     assert_eq!(distdb(&node, &["job", "list"]).unwrap(), "No jobs are running.");
     for (id, answer) in [

@@ -79,7 +79,7 @@ fn check(nodes: &[Node]) {
 
 #[test]
 fn on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check(&[folder.start()]);
 }
 

@@ -167,7 +167,7 @@ fn check_all(nodes: &[&Node]) {
 
 #[test]
 fn large_changes_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check_all(&[&folder.start()]);
 }
 

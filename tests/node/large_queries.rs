@@ -23,7 +23,7 @@ fn chain(count: usize, definition: &str) -> String {
 
 #[test]
 fn long_chains_of_with_queries_are_answered() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     for (count, definition, expected) in [
@@ -46,7 +46,7 @@ fn long_chains_of_with_queries_are_answered() {
 
 #[test]
 fn long_chains_of_set_operations_are_answered() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     let numbers = "SELECT generate_series(0, 1002)";
@@ -63,7 +63,7 @@ fn long_chains_of_set_operations_are_answered() {
 
 #[test]
 fn joins_and_select_lists_have_limits() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     let joins = |count| format!("SELECT count(*) FROM t {}", list(count, " ", |n| format!("JOIN t t{n} USING (a)")));

@@ -73,7 +73,7 @@ fn check_indexes(client: &mut Client, count: &str) {
 
 #[test]
 fn copy_fills_every_index() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute(TABLE).unwrap();
@@ -87,7 +87,7 @@ fn copy_fills_every_index() {
 
 #[test]
 fn what_is_wrong_with_a_copy_is_told_with_its_line() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute(TABLE).unwrap();
@@ -116,7 +116,7 @@ fn what_is_wrong_with_a_copy_is_told_with_its_line() {
 
 #[test]
 fn a_copy_waits_for_whoever_has_its_keys() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut first, mut other) = (node.connect(), node.connect());
     first.batch_execute(TABLE).unwrap();
@@ -156,7 +156,7 @@ fn a_copy_waits_for_whoever_has_its_keys() {
 
 #[test]
 fn of_two_copies_of_the_same_rows_one_is_told_of_duplicates() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute(TABLE).unwrap();
@@ -181,7 +181,7 @@ fn of_two_copies_of_the_same_rows_one_is_told_of_duplicates() {
 
 #[test]
 fn a_large_insert_is_a_load() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     // A syntax tree of so many rows is large.
     let node = folder.start_with(&["--memory", "2GiB"]).unwrap_or_else(|log| panic!("{log}"));
     let mut client = node.connect();
@@ -224,7 +224,7 @@ fn a_large_insert_is_a_load() {
 
 #[test]
 fn a_copy_keeps_the_keys_that_were_deleted_while_it_waited() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut deleter, mut reader) = (node.connect(), node.connect());
     deleter.batch_execute("ALTER DATABASE distdb SET default_transaction_isolation = 'read committed'").unwrap();

@@ -39,7 +39,7 @@ pub fn code(error: &Error) -> &str {
 
 #[test]
 fn a_writer_waits_and_then_goes_on_from_what_it_waited_for() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut one, mut two) = (node.connect(), node.connect());
     one.batch_execute("BEGIN; UPDATE t SET b = b + 1 WHERE a = 1").unwrap();
@@ -63,7 +63,7 @@ fn a_writer_waits_and_then_goes_on_from_what_it_waited_for() {
 /// The last statement of a batch commits in one hop, and the transaction is over also where it had only locked.
 #[test]
 fn rows_that_were_not_there_are_free_after_their_batch() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut one, mut two) = (node.connect(), node.connect());
     two.batch_execute("SET lock_timeout = '5s'").unwrap();
@@ -78,7 +78,7 @@ fn rows_that_were_not_there_are_free_after_their_batch() {
 
 #[test]
 fn a_snapshot_moves_only_if_all_that_was_read_is_the_same() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut one, mut two) = (node.connect(), node.connect());
     // (what two has read, what one changes meanwhile besides row 1, what becomes of two's update of row 1)
@@ -122,7 +122,7 @@ fn a_snapshot_moves_only_if_all_that_was_read_is_the_same() {
 
 #[test]
 fn snapshot_isolation_is_what_it_was() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut one, mut two) = (node.connect(), node.connect());
     // Write skew: each reads both rows and changes another one.
@@ -146,7 +146,7 @@ fn snapshot_isolation_is_what_it_was() {
 fn no_update_is_lost_and_updates_by_key_never_fail() {
     const CLIENTS: i32 = 4;
     const ROUNDS: i32 = 40;
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     node.connect().batch_execute("CREATE TABLE history (client int, round int)").unwrap();
     let clients = (0..CLIENTS).map(|number| {
@@ -186,7 +186,7 @@ fn no_update_is_lost_and_updates_by_key_never_fail() {
 
 #[test]
 fn deadlocks_are_told_at_once_and_a_failed_transaction_holds_nothing() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut one, mut two) = (node.connect(), node.connect());
     // Four rows, so that some pair lies on two cores.
@@ -209,7 +209,7 @@ fn deadlocks_are_told_at_once_and_a_failed_transaction_holds_nothing() {
 
 #[test]
 fn waits_end_by_timeout_cancel_and_savepoint() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut holder, mut client) = (node.connect(), node.connect());
     holder.batch_execute("BEGIN; UPDATE t SET b = 1 WHERE a = 1; SAVEPOINT s; UPDATE t SET b = 1 WHERE a = 2").unwrap();
@@ -257,7 +257,7 @@ fn waits_end_by_timeout_cancel_and_savepoint() {
 
 #[test]
 fn a_session_that_goes_away_lets_others_in() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut holder, client) = (node.connect(), node.connect());
     holder.batch_execute("BEGIN; UPDATE t SET b = 1").unwrap();

@@ -31,7 +31,7 @@ pub fn copy_error(client: &mut Client, statement: &str, parts: &[&[u8]]) -> post
 
 #[test]
 fn a_row_that_is_too_long_is_refused_on_every_way_in() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_small(&folder);
     let mut client = node.connect();
     let half = format!("repeat('x', {})", 9 * MIB);
@@ -65,7 +65,7 @@ fn a_row_that_is_too_long_is_refused_on_every_way_in() {
 
 #[test]
 fn a_line_without_end_is_refused_before_it_fills_the_memory() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_small(&folder);
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a text)").unwrap();
@@ -79,7 +79,7 @@ fn a_line_without_end_is_refused_before_it_fills_the_memory() {
 fn more_long_rows_than_fit_in_memory_are_scanned_sorted_and_joined() {
     const ROWS: usize = 400;
     const BYTES: usize = 256 << 10;
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_small(&folder);
     let mut client = node.connect();
     let body = format!("repeat(md5(g::text), {})", BYTES / 32);

@@ -43,7 +43,7 @@ fn settle(node: &Node) {
 
 #[test]
 fn statements_give_the_same_with_little_memory() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     fill(&mut client);
@@ -73,7 +73,7 @@ fn statements_give_the_same_with_little_memory() {
 
 #[test]
 fn what_ends_half_way_leaves_nothing() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     fill(&mut client);
@@ -113,7 +113,7 @@ fn what_ends_half_way_leaves_nothing() {
 
 #[test]
 fn statements_share_the_memory_of_their_core() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     fill(&mut client);
@@ -136,7 +136,7 @@ fn statements_share_the_memory_of_their_core() {
 
 #[test]
 fn parts_of_a_statement_skip_each_others_rows_when_the_keys_exceed_the_memory() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let count = figure(&node, "statement_memory_limit_bytes") / 2 / 1000;
@@ -149,7 +149,7 @@ fn parts_of_a_statement_skip_each_others_rows_when_the_keys_exceed_the_memory() 
 /// Long statements wait for each other, and are refused where the node is too small for them.
 #[test]
 fn syntax_trees_stay_within_the_memory_of_the_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     node.connect().batch_execute("CREATE TABLE t (a int PRIMARY KEY, b text)").unwrap();
     let insert = |first: i32, rows: i32| {
@@ -171,7 +171,7 @@ fn syntax_trees_stay_within_the_memory_of_the_node() {
 
 #[test]
 fn changes_spill_what_they_keep_and_leave_nothing() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let setup = "CREATE TABLE p (k text PRIMARY KEY, n int);
@@ -202,7 +202,7 @@ fn changes_spill_what_they_keep_and_leave_nothing() {
 
 #[test]
 fn text_search_is_charged_to_the_statement_memory() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE EXTENSION pg_trgm").unwrap();

@@ -101,7 +101,7 @@ fn exercise(start: impl Fn() -> Vec<Node>) {
 
 #[test]
 fn on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     exercise(|| vec![folder.start()]);
 }
 

@@ -197,7 +197,7 @@ fn observe(nodes: &[Node]) {
 
 #[test]
 fn a_single_node_shows_its_insides_and_its_hot_spots() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let nodes = [folder.start_encoded()];
     observe(&nodes);
     hot_spots::find_and_cool(&nodes);

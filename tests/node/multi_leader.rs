@@ -375,7 +375,7 @@ fn start(plan: &Plan, numbers: std::ops::Range<usize>) -> Vec<Node> {
 
 #[test]
 fn namespaces_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start_encoded();
     namespaces_work(&Http::of(std::slice::from_ref(&node)));
     node.kill();

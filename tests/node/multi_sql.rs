@@ -84,7 +84,7 @@ fn check_statements(nodes: &[Node]) {
 
 #[test]
 fn on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check_statements(&[folder.start()]);
     let node = folder.start();
     assert_eq!(rows(&mut node.connect(), "SELECT views, tags FROM pages WHERE id = 2"), ["4|{b}"]);
@@ -189,7 +189,7 @@ fn write_concurrently(nodes: &[Node]) {
 
 #[test]
 fn conflicts_are_logged_and_generated_columns_follow_merges() {
-    let (plan, folder) = (Plan::new(), Folder::new());
+    let (plan, folder) = (Plan::new(), Folder::hashed());
     let nodes = start_all(&plan);
     write_concurrently(&nodes);
     let (mut client, port) = (nodes[1].connect(), nodes[1].http_port.to_string());

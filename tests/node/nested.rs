@@ -144,7 +144,7 @@ fn check_races(nodes: &[Node], tries: usize) {
 
 #[test]
 fn nested_statements_on_one_node_have_their_own_snapshots() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check_races(&[folder.start()], 1);
 }
 
@@ -156,7 +156,7 @@ fn nested_statements_in_a_cluster_have_their_own_snapshots() {
 
 #[test]
 fn a_polling_loop_sees_a_new_row() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut writer, mut poller) = (node.connect(), node.connect());
     run(&mut writer, SCHEMA);
@@ -170,7 +170,7 @@ fn a_polling_loop_sees_a_new_row() {
 
 #[test]
 fn the_defaults_of_copy_see_the_earlier_rows() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     run(

@@ -148,7 +148,7 @@ fn split_and_merge(admin: &Node, writer: &Node) -> [usize; 2] {
 
 #[test]
 fn a_single_node_splits_and_merges_and_survives_a_kill_in_between() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let [ranged, hashed] = split_and_merge(&node, &node);
     for table in ["ranged", "hashed"] {
@@ -188,7 +188,7 @@ fn a_cluster_splits_and_merges() {
 
 #[test]
 fn partitions_are_split_by_size() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     assert!(distdb(&node, &["setting", "set", "split-bytes", "4KiB"]).unwrap_err().contains("hint:"));
     assert!(distdb(&node, &["setting", "set", "split-bytes", "1MiB"]).unwrap().contains("1.00 MiB"));
@@ -267,7 +267,7 @@ fn a_table_without_its_only_replica_does_not_stop_other_tables() {
 
 #[test]
 fn bad_requests_are_refused_and_change_nothing() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let tables = "CREATE TABLE r (k int PRIMARY KEY) PARTITION BY RANGE (k) WITH (bounds = '{10,20}');
         CREATE TABLE h (a int, b text, PRIMARY KEY (a, b))";

@@ -308,7 +308,7 @@ fn check_queries(node: &Node) {
 
 #[test]
 fn pipelined_reads_answer_in_order_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start_encoded();
     check_pipelines(&node);
     check_queries(&node);

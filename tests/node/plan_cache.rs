@@ -35,7 +35,7 @@ fn cached(node: &Node, client: &mut Client, text: &str) -> Vec<String> {
 
 #[test]
 fn sessions_share_the_plans_of_each_protocol() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let text = "SELECT v FROM t WHERE k = $1";
     let simple = |client: &mut Client| assert_eq!(rows(client, READ), ["1|shared"]);
@@ -51,7 +51,7 @@ fn sessions_share_the_plans_of_each_protocol() {
 
 #[test]
 fn a_plan_follows_the_role_the_search_path_and_the_style() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut first, mut second) = (node.connect(), node.connect());
     rows(&mut first, "CREATE ROLE guest; CREATE SCHEMA s; CREATE TABLE s.t AS SELECT 1 k, 'other' v");
@@ -79,7 +79,7 @@ fn a_plan_follows_the_role_the_search_path_and_the_style() {
 
 #[test]
 fn a_plan_follows_the_database_and_the_login() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut first = node.connect();
     rows(&mut first, "CREATE DATABASE other");
@@ -96,7 +96,7 @@ fn a_plan_follows_the_database_and_the_login() {
 
 #[test]
 fn a_session_with_its_own_catalog_or_an_old_snapshot_shares_nothing() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (mut first, mut second) = (node.connect(), node.connect());
     for (change, expected, undo) in [
@@ -119,7 +119,7 @@ fn a_session_with_its_own_catalog_or_an_old_snapshot_shares_nothing() {
 
 #[test]
 fn a_cached_plan_fixes_no_clock_and_no_random_number() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     for text in ["SELECT (timestamp 'now')::text", "SELECT now()::text", "SELECT random()::text"] {
@@ -134,7 +134,7 @@ fn a_cached_plan_fixes_no_clock_and_no_random_number() {
 
 #[test]
 fn a_hit_has_the_notices_and_errors_of_a_miss() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let (sender, notices) = std::sync::mpsc::channel();
     let mut config = node.door.parse::<postgres::Config>().unwrap();
@@ -155,7 +155,7 @@ fn a_hit_has_the_notices_and_errors_of_a_miss() {
 
 #[test]
 fn a_table_that_has_grown_gets_a_new_plan() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     rows(&mut client, "ANALYZE t");
@@ -169,7 +169,7 @@ fn a_table_that_has_grown_gets_a_new_plan() {
 
 #[test]
 fn the_cache_evicts_plans_and_leaves_the_statement_memory_alone() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     let mut ask_all =

@@ -14,7 +14,7 @@ fn plan(client: &mut Client, query: &str) -> String {
 
 #[test]
 fn analyze_changes_plans_and_survives_a_restart() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, kind int, name text)").unwrap();
@@ -61,7 +61,7 @@ fn analyze_changes_plans_and_survives_a_restart() {
 /// Every query gives the same rows over a table with indexes as over one without.
 #[test]
 fn indexes_change_no_answer() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let columns = "(a int PRIMARY KEY, b int, c text, d timestamp, e numeric)";
@@ -127,7 +127,7 @@ fn indexes_change_no_answer() {
 
 #[test]
 fn explain_analyze_counts_rows_of_all_cores() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client
@@ -166,7 +166,7 @@ fn explain_analyze_counts_rows_of_all_cores() {
 
 #[test]
 fn a_table_that_has_changed_much_is_analyzed_by_itself() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b int)").unwrap();

@@ -93,7 +93,7 @@ fn check(node: &Node) {
 
 #[test]
 fn point_reads_answer_as_portals_do_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check(&folder.start());
 }
 

@@ -10,7 +10,7 @@ fn slow(length: &str) -> String {
 
 #[test]
 fn a_timeout_stops_a_long_function_in_every_clause() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let (of_row, volatile) = (slow("t.n"), slow("3000000 + random()::int"));

@@ -83,7 +83,7 @@ fn check(node: &Node) {
 
 #[test]
 fn a_single_node_reports_notices_statements_and_operator_times() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check(&folder.start_encoded());
 }
 

@@ -50,7 +50,7 @@ fn check_fragments(client: &mut Client) {
 
 #[test]
 fn on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     check_fragments(&mut node.connect());
 }
@@ -65,7 +65,7 @@ fn on_a_cluster() {
 
 #[test]
 fn a_table_has_at_most_4095_bounds() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let create = |count: i32| {

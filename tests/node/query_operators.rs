@@ -129,7 +129,7 @@ fn changed_rows_are_spilled(client: &mut Client) {
 #[test]
 #[ignore = "long: tests/soak.sh runs it"]
 fn operators_of_the_coordinator() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut client, mut other) = (node.connect(), node.connect());
     client

@@ -104,13 +104,13 @@ fn compare(node: &Node, layouts: &[&str]) {
 
 #[test]
 fn they_agree_with_operators_on_one_core() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     compare(&folder.start_with(&["--cores", "1"]).unwrap(), &LAYOUTS[1..]);
 }
 
 #[test]
 fn they_agree_with_operators_on_two_cores() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     compare(&folder.start(), &LAYOUTS);
 }
 

@@ -24,7 +24,7 @@ fn warnings(node: &Node, words: &[&str]) -> String {
 
 #[test]
 fn tables_whose_replicas_are_lost_are_skipped_dropped_rebuilt_and_restored() {
-    let (plan, folder) = (Plan::new(), Folder::new());
+    let (plan, folder) = (Plan::new(), Folder::hashed());
     let (mut nodes, place) = (start_all(&plan), folder.path().join("backups"));
     for (table, replicas) in [("twos", 2), ("scratch", 1), ("ones", 1)] {
         rows(&nodes[0], &format!("CREATE TABLE IF NOT EXISTS {table} (k int PRIMARY KEY) WITH (rf = {replicas})"));

@@ -328,7 +328,7 @@ fn in_a_cluster() {
 fn an_index_takes_copy_serves_sql_and_survives_a_kill() {
     use std::io::Write;
 
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut http = Http { connections: vec![Api::new(node.http_port)], next: 0 };
     http.ok(
@@ -365,7 +365,7 @@ fn an_index_takes_copy_serves_sql_and_survives_a_kill() {
 
 #[test]
 fn readers_of_a_large_record_wait_for_memory() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (port, value) = (node.http_port, json!("x".repeat(6 << 20)));
     assert_eq!(Api::new(port).call("PUT", "/data/records/large", json!({ "value": value })).0, 200);

@@ -119,7 +119,7 @@ fn damaged_replicas_are_rebuilt_while_clients_get_their_answers() {
 
 #[test]
 fn a_single_node_reports_what_its_scrub_finds() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     load(&mut client);

@@ -83,7 +83,7 @@ fn change_under_writes(nodes: &[Node]) {
 
 #[test]
 fn all_modes_under_writes_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     change_under_writes(&[folder.start()]);
 }
 
@@ -96,7 +96,7 @@ fn all_modes_under_writes_on_three_nodes() {
 
 #[test]
 fn a_job_can_be_cancelled_and_survives_a_crash() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut client, mut holder) = (node.connect(), node.connect());
     create(&mut client);
@@ -129,7 +129,7 @@ fn a_job_can_be_cancelled_and_survives_a_crash() {
 
 #[test]
 fn constraints_triggers_views_and_grants_carry_over() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let client = &mut node.connect();
     let schema = "
@@ -155,7 +155,7 @@ fn constraints_triggers_views_and_grants_carry_over() {
 
 #[test]
 fn enums_checks_and_computed_columns_carry_over() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let client = &mut node.connect();
     let schema = "
@@ -214,7 +214,7 @@ const REFUSED: [(&str, &str, &str); 17] = [
 
 #[test]
 fn what_cannot_carry_over_is_refused_and_changes_nothing() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let client = &mut node.connect();
     rows(client, REFUSED_SCHEMA);

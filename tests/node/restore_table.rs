@@ -112,7 +112,7 @@ fn a_table_comes_back_with_all_its_parts() {
 
 #[test]
 fn an_index_on_a_column_that_replicas_compute_is_whole() {
-    let (plan, folder) = (Plan::new(), Folder::new());
+    let (plan, folder) = (Plan::with_folder(Folder::new()), Folder::new());
     let (nodes, single) = (start_all(&plan), folder.start());
     for (node, place) in [(&nodes[0], folder.path().join("cluster")), (&single, folder.path().join("single"))] {
         let columns = "id int PRIMARY KEY, a int, twice int GENERATED ALWAYS AS (a * 2) STORED";
@@ -167,7 +167,7 @@ fn restored_sequences_are_beyond_the_multi_leader_rows_of_the_backup() {
     const TABLE: &str = "CREATE SEQUENCE down INCREMENT -1; CREATE SEQUENCE labels;
         CREATE TABLE ev (id bigserial PRIMARY KEY, n int DEFAULT nextval('down'), label text) WITH (replication = 'multi')";
     const INSERT: &str = "INSERT INTO ev (label) SELECT nextval('labels') FROM generate_series(1, 200)";
-    let (plan, folder) = (Plan::new(), Folder::new());
+    let (plan, folder) = (Plan::with_folder(Folder::new()), Folder::new());
     let (nodes, single) = (start_all(&plan), folder.start());
     for (node, is_older) in [(&nodes[0], false), (&single, false), (&nodes[1], true)] {
         let other = Folder::new();

@@ -109,7 +109,7 @@ fn sequences_repeat_no_value_and_functions_lose_no_write() {
 
 #[test]
 fn a_failed_insert_of_a_loop_uses_up_no_later_values_of_a_sequence() {
-    let folder = crate::harness::Folder::new();
+    let folder = crate::harness::Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (id serial PRIMARY KEY, n int UNIQUE); INSERT INTO t VALUES (0, 40)").unwrap();

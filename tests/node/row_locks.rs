@@ -417,7 +417,7 @@ fn check_all(nodes: &[Node], tries: usize) {
 
 #[test]
 fn statements_on_one_node_lock_their_rows() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check_all(&[folder.start()], 1);
 }
 
@@ -432,7 +432,7 @@ fn statements_on_several_nodes_lock_their_rows() {
 /// PostgreSQL stores the second booking at this level.
 #[test]
 fn a_copy_fails_if_its_trigger_has_read_outdated_rows_after_a_lock() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut loader, mut other) = (node.connect(), node.connect());
     let schema = "CREATE TABLE room (id int PRIMARY KEY); INSERT INTO room VALUES (1), (2), (3); CREATE TABLE booking (room int);

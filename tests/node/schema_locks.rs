@@ -262,7 +262,7 @@ const PARTS: [fn(&[Node]); 9] = [
 
 #[test]
 fn schema_changes_lock_objects_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let nodes = [folder.start()];
     PARTS.iter().for_each(|part| part(&nodes));
 }

@@ -2,7 +2,7 @@
 //!
 //! The expected values are PostgreSQL 15's, except in records marked `skipif postgres`, or where a file names another
 //! release. A first line `# database: OPTIONS` gives the options of CREATE DATABASE. `skipif scalable` marks a record that needs hash tables,
-//! or rows that do not move.
+//! or rows that do not move. The files run with the defaults of a new node, and again with the defaults `distdb`.
 
 use crate::{
     cluster::{NODES, Plan},
@@ -79,10 +79,8 @@ fn files() -> Vec<PathBuf> {
 
 /// The first failure of each file. A file's connections go to the nodes in turn.
 fn failures(nodes: &[Node], files: &[PathBuf], shortcuts: &str) -> Vec<String> {
-    failures_with(nodes, files, shortcuts, false)
-}
-
-fn failures_with(nodes: &[Node], files: &[PathBuf], shortcuts: &str, is_scalable: bool) -> Vec<String> {
+    let level: String = nodes[0].connect().query_one("SHOW transaction_isolation", &[]).unwrap().get(0);
+    let is_scalable = level == "read committed";
     let run = |(number, file): (usize, &PathBuf)| {
         let text = fs::read_to_string(file).unwrap();
         let options = text.lines().next().and_then(|line| line.strip_prefix("# database:")).unwrap_or_default();
@@ -116,10 +114,22 @@ fn on_one_node() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+/// The files with records for hash tables, and a third of the others. The long tests run all.
+#[test]
+fn on_hash_tables() {
+    let folder = Folder::hashed();
+    let is_chosen = |(number, file): &(usize, PathBuf)| {
+        number % 3 == 0 || fs::read_to_string(file).unwrap().contains("skipif scalable")
+    };
+    let files = Vec::from_iter(files().into_iter().enumerate().filter(is_chosen).map(|(_, file)| file));
+    let failures = failures(&[folder.start_with(&["--memory", "512MiB"]).unwrap()], &files, "on");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
 #[test]
 #[ignore = "long: tests/soak.sh runs it"]
 fn on_one_node_without_shortcuts() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let failures = failures(&[folder.start_with(&["--memory", "512MiB"]).unwrap()], &files(), "off");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
@@ -134,16 +144,12 @@ fn on_a_cluster() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-const SCALABLE: &[&str] = &["--memory", "512MiB", "--defaults", "scalable"];
-
-/// Runs the files while their tables split and move, except those that test the defaults `distdb`.
+/// Runs the files while their tables split and move.
 fn run_with_tiny_splits(nodes: &[Node]) {
     for [name, value] in [["auto-split-bytes", "1KiB"], ["hot-spot-interval", "1"]] {
         distdb(&nodes[0], &["setting", "set", name, value]).unwrap();
     }
-    let mut files = files();
-    files.retain(|file| !file.ends_with("row_identity_keys.slt") && !file.ends_with("database_locale.slt"));
-    let failures = failures_with(nodes, &files, "on", true);
+    let failures = failures(nodes, &files(), "on");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
@@ -151,13 +157,13 @@ fn run_with_tiny_splits(nodes: &[Node]) {
 #[ignore = "long: tests/soak.sh runs it"]
 fn scalable_on_one_node() {
     let folder = Folder::new();
-    run_with_tiny_splits(&[folder.start_with(SCALABLE).unwrap()]);
+    run_with_tiny_splits(&[folder.start_with(&["--memory", "512MiB"]).unwrap()]);
 }
 
 #[test]
 #[ignore = "long: tests/soak.sh runs it"]
 fn scalable_on_a_cluster() {
-    let plan = Plan { flags: SCALABLE, ..Plan::new() };
+    let plan = Plan { flags: &["--memory", "512MiB", "--defaults", "scalable"], ..Plan::new() };
     let starting: Vec<_> = (0..NODES).map(|number| plan.start(number)).collect();
     run_with_tiny_splits(&Vec::from_iter(starting.into_iter().map(|node| node.join().unwrap())));
 }

@@ -26,7 +26,7 @@ fn run(client: &mut Client, text: &str) {
 
 #[test]
 fn an_evicted_statement_keeps_its_meaning() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_tiny(&folder);
     let (mut client, mut other) = (node.connect(), node.connect());
     run(&mut client, "CREATE TABLE t (a int); INSERT INTO t VALUES (1); SET datestyle = 'ISO, DMY'");
@@ -68,7 +68,7 @@ fn next_answer(socket: &mut impl Read) -> Vec<u8> {
 
 #[test]
 fn a_long_unnamed_statement_gives_its_memory_back_and_can_run_again() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_tiny(&folder);
     let mut socket = node.socket();
     let parse = format!("\0SELECT 1 WHERE 1 IN (1{})\0\0\0", ", 1".repeat(10_000));
@@ -85,7 +85,7 @@ fn a_long_unnamed_statement_gives_its_memory_back_and_can_run_again() {
 
 #[test]
 fn the_cursors_of_a_routine_are_refused_before_they_take_too_much() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_small(&folder);
     let mut client = node.connect();
     run(&mut client, "CREATE TABLE t (a int PRIMARY KEY, b text)");
@@ -103,7 +103,7 @@ fn the_cursors_of_a_routine_are_refused_before_they_take_too_much() {
 
 #[test]
 fn function_results_and_scroll_cursors_are_larger_than_the_statement_memory() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_small(&folder);
     let mut client = node.connect();
     let wide = "SELECT repeat('x', 100000) || n FROM generate_series(1, 300) n";
@@ -126,7 +126,7 @@ fn function_results_and_scroll_cursors_are_larger_than_the_statement_memory() {
 
 #[test]
 fn notices_are_sent_while_their_statement_runs() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_small(&folder);
     let mut socket = BufReader::new(node.socket());
     let endless = b"DO $$DECLARE n int = 0; BEGIN LOOP n = n + 1; RAISE NOTICE '<%>', n; END LOOP; END$$\0";
@@ -143,7 +143,7 @@ fn notices_are_sent_while_their_statement_runs() {
 
 #[test]
 fn a_listener_that_reads_gets_a_large_transaction_and_one_that_does_not_is_disconnected() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_tiny(&folder);
     let [mut sender, mut reader, mut stalled] = [(); 3].map(|()| node.connect());
     run(&mut reader, "LISTEN c");
@@ -162,7 +162,7 @@ fn a_listener_that_reads_gets_a_large_transaction_and_one_that_does_not_is_disco
 
 #[test]
 fn sessions_recurse_and_loop_over_wide_rows_at_the_same_time() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_tiny(&folder);
     let mut client = node.connect();
     run(&mut client, "CREATE TABLE t (a int PRIMARY KEY, b text)");
@@ -187,7 +187,7 @@ fn sessions_recurse_and_loop_over_wide_rows_at_the_same_time() {
 
 #[test]
 fn notices_are_kept_while_a_listener_is_behind() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start_tiny(&folder);
     let (mut stalled, mut socket) = (node.connect(), node.socket());
     run(&mut stalled, "LISTEN c; COMMIT; BEGIN");

@@ -89,7 +89,7 @@ fn a_script_creates_loads_and_describes() {
     let expected = "CREATE TABLE\nCOPY 1\nCOPY 1\nUPDATE 1\nCOPY 1\n schema | name\n--------+------\n public | t\n(1 row)\n\nTable \"public.t\"\n \
         column | type    | nullable | default\n--------+---------+----------+-----------\n id     | integer | not null |\n \
         name   | text    | not null | ';'::text\n(2 rows)\n\nIndexes:\n  t_pkey PRIMARY KEY (id)\n\n\
-        Placement:\n  replication raft, replication_factor 1\n  partitioning hash, partitions #\n\n \
+        Placement:\n  replication raft, replication_factor 1\n  partitioning auto, partitions #\n\n \
         id |  n\n----+----\n  1 | 13\n 22 | 13\n(2 rows)\n\n";
     let output = sql(&node, &[], &script);
     let partitions = rows(&mut node.connect(), "SELECT partitions FROM system.tables WHERE table_name = 't'");

@@ -77,7 +77,7 @@ fn check(client: &mut Client) {
 
 #[test]
 fn on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     check(&mut folder.start().connect());
 }
 

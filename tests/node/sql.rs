@@ -24,7 +24,7 @@ pub fn state(client: &mut Client, text: &str) -> String {
 
 #[test]
 fn queries_run_over_all_cores() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b int, c text)").unwrap();
@@ -51,7 +51,7 @@ fn queries_run_over_all_cores() {
 
 #[test]
 fn the_first_committer_wins_and_savepoints_go_back() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut one, mut two) = (node.connect(), node.connect());
     one.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b int); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)")
@@ -78,7 +78,7 @@ fn the_first_committer_wins_and_savepoints_go_back() {
 
 #[test]
 fn definitions_are_transactional_and_indexes_follow_the_rows() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("BEGIN; CREATE TABLE gone (a int); INSERT INTO gone VALUES (1); ROLLBACK").unwrap();
@@ -106,7 +106,7 @@ fn definitions_are_transactional_and_indexes_follow_the_rows() {
 
 #[test]
 fn a_new_column_may_differ_from_row_to_row() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client
@@ -126,7 +126,7 @@ fn a_new_column_may_differ_from_row_to_row() {
 
 #[test]
 fn copy_goes_in_and_out_in_one_transaction() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b text)").unwrap();
@@ -155,7 +155,7 @@ fn copy_goes_in_and_out_in_one_transaction() {
 
 #[test]
 fn a_large_transaction_rolls_back_and_commits_whole() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut client, mut other) = (node.connect(), node.connect());
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b text)").unwrap();
@@ -189,7 +189,7 @@ fn a_large_transaction_rolls_back_and_commits_whole() {
 /// Plans as deep as they may be leave the stack whole.
 #[test]
 fn a_join_of_nearly_two_hundred_tables_runs() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (k int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1), (2, 2)").unwrap();
@@ -201,7 +201,7 @@ fn a_join_of_nearly_two_hundred_tables_runs() {
 
 #[test]
 fn parameters_of_every_type_go_in_and_come_back() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client
@@ -233,7 +233,7 @@ fn parameters_of_every_type_go_in_and_come_back() {
 
 #[test]
 fn times_are_read_as_the_session_reads_them() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("SET datestyle = 'ISO, DMY'; SET timezone = 'Asia/Tokyo'").unwrap();
@@ -252,7 +252,7 @@ fn times_are_read_as_the_session_reads_them() {
 
 #[test]
 fn mistakes_are_told_as_postgresql_tells_them() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE people (id int PRIMARY KEY, name text NOT NULL, age smallint)").unwrap();
@@ -289,7 +289,7 @@ fn mistakes_are_told_as_postgresql_tells_them() {
 
 #[test]
 fn a_running_statement_can_be_cancelled() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY)").unwrap();
@@ -324,7 +324,7 @@ fn a_running_statement_can_be_cancelled() {
 
 #[test]
 fn single_statements_that_meet_on_a_row_are_run_again_by_the_server() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b int); INSERT INTO t VALUES (1, 0)").unwrap();
@@ -342,7 +342,7 @@ fn single_statements_that_meet_on_a_row_are_run_again_by_the_server() {
 
 #[test]
 fn a_cursor_goes_forward_through_what_was_there_when_it_was_declared() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY, b int)").unwrap();
@@ -374,7 +374,7 @@ fn a_cursor_goes_forward_through_what_was_there_when_it_was_declared() {
 
 #[test]
 fn a_scroll_cursor_goes_both_ways() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (a int PRIMARY KEY)").unwrap();
@@ -401,7 +401,7 @@ fn a_scroll_cursor_goes_both_ways() {
 
 #[test]
 fn blanks_at_the_end_of_a_char_key_do_not_count() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE b (k bpchar PRIMARY KEY, n int)").unwrap();
@@ -424,7 +424,7 @@ fn blanks_at_the_end_of_a_char_key_do_not_count() {
 
 #[test]
 fn blanks_at_the_end_of_char_do_not_count_among_the_members_of_a_list() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client
@@ -446,7 +446,7 @@ fn blanks_at_the_end_of_char_do_not_count_among_the_members_of_a_list() {
 /// What is expected is what PostgreSQL 15 answers.
 #[test]
 fn small_questions_have_the_answers_of_postgresql() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let text = "CREATE TABLE t (id int PRIMARY KEY, u int, v varchar(3), n numeric(5, 2), c char(5), a int[]);

@@ -22,7 +22,7 @@ fn cost(node: &Node, client: &mut Client, metric: &str, query: &str) -> u64 {
 fn an_emptied_queue_stops_costing_reads_with_vacuum_and_without() {
     const FIRST: &str =
         "SELECT id FROM jobs ORDER BY id LIMIT 1; SELECT id FROM jobs WHERE state = 0 ORDER BY id LIMIT 1";
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (client, mut reader) = (&mut node.connect(), node.connect());
     let table = "CREATE TABLE jobs (id bigint PRIMARY KEY, state int); CREATE INDEX ON jobs (state, id); \
@@ -54,7 +54,7 @@ fn an_emptied_queue_stops_costing_reads_with_vacuum_and_without() {
 
 #[test]
 fn without_a_cache_only_memory_tables_are_read_without_the_disk() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let start = || folder.start_with(&["--cache-size", "0"]).unwrap();
     let node = start();
     let tables = "CREATE TABLE slow (k int PRIMARY KEY, v text); \
@@ -80,7 +80,7 @@ fn without_a_cache_only_memory_tables_are_read_without_the_disk() {
 
 #[test]
 fn a_full_memory_table_refuses_inserts_until_rows_are_deleted() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let client = &mut node.connect();
     let tables = "CREATE TABLE fast (k int PRIMARY KEY, v text) WITH (engine = 'memory'); CREATE TABLE slow (v text)";

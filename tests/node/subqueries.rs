@@ -18,7 +18,7 @@ fn start(folder: &Folder) -> Node {
 
 #[test]
 fn subqueries_see_the_row_around_them() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     for (query, expected) in [
@@ -130,7 +130,7 @@ fn subqueries_see_the_row_around_them() {
 /// Whether there is a row is asked of all rows at once where that costs less. It is not seen but in the plan.
 #[test]
 fn existence_is_joined_for_many_rows() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let text = "CREATE TABLE l (id int PRIMARY KEY, x int, y int); CREATE TABLE r (id int PRIMARY KEY, x int, y int);
@@ -175,7 +175,7 @@ fn existence_is_joined_for_many_rows() {
 
 #[test]
 fn statements_that_are_not_there_are_told_as_such() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     for statement in [
@@ -194,7 +194,7 @@ fn statements_that_are_not_there_are_told_as_such() {
 
 #[test]
 fn analyze_tells_rows_of_a_core_and_of_changes() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     client.batch_execute("INSERT INTO u SELECT n, n, 'n' FROM generate_series(1000, 1995) AS n").unwrap();
@@ -212,7 +212,7 @@ fn analyze_tells_rows_of_a_core_and_of_changes() {
 
 #[test]
 fn many_outer_rows_run_a_subquery_in_batches() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let mut client = node.connect();
     let text = "INSERT INTO t SELECT n, n, 'n' FROM generate_series(5, 500) n;
@@ -247,7 +247,7 @@ fn many_outer_rows_run_a_subquery_in_batches() {
 
 #[test]
 fn an_item_that_runs_first_keeps_its_index() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = start(&folder);
     let query = "EXPLAIN SELECT * FROM (SELECT set_config('my.c', c, true) FROM t WHERE a = 1) s, u";
     let plan = Vec::from_iter(node.connect().query(query, &[]).unwrap().iter().map(|row| row.get::<_, String>(0)));

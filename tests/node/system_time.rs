@@ -177,7 +177,7 @@ fn undo_mistakes(node: &Node, time: &str) {
 }
 
 fn restore_backup(node: &Node, time: &str) {
-    let (folder, port) = (Folder::new(), node.http_port.to_string());
+    let (folder, port) = (Folder::hashed(), node.http_port.to_string());
     let place = folder.path().join("backups");
     let backup = |time| vec!["backup", text(&place), "--http-port", &port, "--as-of", time];
     let skipping = [backup(time), vec!["--skip-unavailable"]].concat();
@@ -207,7 +207,7 @@ fn restore_backup(node: &Node, time: &str) {
 /// A crash may keep the node from noticing that it has removed shards, so their history must be given up before.
 #[test]
 fn history_begins_anew_before_drained_shards_can_be_removed() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     run_on(&node, "CREATE TABLE t AS SELECT generate_series(1, 100) AS n").unwrap();
     set_retention(&node, "3600");
@@ -227,7 +227,7 @@ fn history_begins_anew_before_drained_shards_can_be_removed() {
 /// The restored tables have the ids of the dropped ones, since both nodes have numbered them in the same way.
 #[test]
 fn a_restore_gives_no_access_to_the_past_of_dropped_tables() {
-    let (source, target) = (Folder::new(), Folder::new());
+    let (source, target) = (Folder::hashed(), Folder::hashed());
     let (place, nodes) = (source.path().join("backups"), [source.start(), target.start()]);
     let create = |node, label| {
         let sql = format!(
@@ -254,7 +254,7 @@ fn a_restore_gives_no_access_to_the_past_of_dropped_tables() {
 
 #[test]
 fn mistakes_on_a_single_node_are_undone_after_a_crash() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let time = make_mistakes(&node);
     node.kill();
@@ -274,7 +274,7 @@ fn mistakes_in_a_cluster_are_undone_after_a_crash() {
 
 #[test]
 fn a_backup_of_a_time_without_a_sample_warns() {
-    let (folder, backups) = (Folder::new(), Folder::new());
+    let (folder, backups) = (Folder::hashed(), Folder::new());
     let node = folder.start();
     run_on(&node, "CREATE TABLE t (k int)").unwrap();
     set_retention(&node, "3600");

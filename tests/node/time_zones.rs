@@ -60,7 +60,7 @@ fn assert_rebuilt(client: &mut Client) {
 
 #[test]
 fn new_rules_rebuild_the_dependent_indexes_and_flag_one_with_duplicates() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = Node::start(folder.path().join("data"), &[]).unwrap();
     let others = "
         CREATE FUNCTION inner_day(timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql AS
@@ -140,7 +140,7 @@ fn nodes_with_different_rules_keep_a_table_writable_and_unique() {
 
 #[test]
 fn rebuilds_run_routines_under_the_settings_of_the_builder() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = Node::start(folder.path().join("data"), &[]).unwrap();
     let settings = "SET TimeZone = 'Europe/Berlin'; SET search_path = public, app";
     let function = |name: &str, value: &str| {

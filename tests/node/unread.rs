@@ -39,7 +39,7 @@ fn read_until(socket: &mut BufReader<TcpStream>, tags: &[u8]) -> (u8, Vec<u8>, u
 
 #[test]
 fn results_that_nobody_reads_stay_within_the_memory() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let (node, mut client) = start_filled(&folder);
     let ask = |_| {
         let mut socket = node.socket();
@@ -60,7 +60,7 @@ fn results_that_nobody_reads_stay_within_the_memory() {
 
 #[test]
 fn open_cursors_are_refused_before_they_take_too_much() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let (node, mut client) = start_filled(&folder);
     let mut holder = node.connect();
     holder.batch_execute("BEGIN").unwrap();
@@ -79,7 +79,7 @@ fn open_cursors_are_refused_before_they_take_too_much() {
 /// So many scans are open at once that their cursors on the tree are closed between batches, and opened again.
 #[test]
 fn interleaved_scans_give_each_row_once_and_in_order() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let (node, mut client) = start_filled(&folder);
     client.batch_execute("BEGIN; DELETE FROM t WHERE a % 500 = 0; INSERT INTO t VALUES (0, '')").unwrap();
     let orders = ["", "ORDER BY a", "ORDER BY a DESC"];

@@ -12,7 +12,7 @@ const KEYS: usize = 5;
 
 #[test]
 fn rows_that_are_there_are_left_alone_or_updated() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client
@@ -59,7 +59,7 @@ fn rows_that_are_there_are_left_alone_or_updated() {
 
 #[test]
 fn of_upserts_at_the_same_time_none_is_lost_and_none_is_there_twice() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     node.connect()
         .batch_execute(
@@ -100,7 +100,7 @@ fn of_upserts_at_the_same_time_none_is_lost_and_none_is_there_twice() {
 
 #[test]
 fn other_tables_and_subqueries_say_what_is_changed() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client
@@ -130,7 +130,7 @@ fn other_tables_and_subqueries_say_what_is_changed() {
 
 #[test]
 fn a_session_is_stopped_by_its_number() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     for _ in 0..4 {

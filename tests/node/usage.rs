@@ -42,7 +42,7 @@ fn post(node: &Node, path: &str, body: &str) {
 }
 
 fn shows_where_its_time_goes(flags: &[&str]) {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start_with(flags).unwrap();
     let mut client = node.connect();
     let busy = || ["query", "log", "flush"].map(|class| labelled(&node, "distdb_busy_seconds_total", class));

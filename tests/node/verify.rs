@@ -15,7 +15,7 @@ fn verify(node: &Node, flags: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn faults_are_named_and_reindex_repairs_an_index() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut client, port) = (node.connect(), node.http_port.to_string());
     // The index's function is not as immutable as it claims.
@@ -54,7 +54,7 @@ fn faults_are_named_and_reindex_repairs_an_index() {
 
 #[test]
 fn constraints_are_checked_with_the_stored_settings_of_their_database() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let schema = "
@@ -75,7 +75,7 @@ fn constraints_are_checked_with_the_stored_settings_of_their_database() {
 
 #[test]
 fn an_index_is_also_checked_with_the_settings_of_its_build() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let schema = "
@@ -103,7 +103,7 @@ fn an_index_is_also_checked_with_the_settings_of_its_build() {
 
 #[test]
 fn a_failed_index_build_names_the_rows_that_prevent_it() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let schema = "
@@ -157,7 +157,7 @@ fn a_run_without_one_node_of_a_cluster_is_incomplete() {
 
 #[test]
 fn a_generated_record_is_sound_after_its_type_has_got_a_field() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let schema = "
@@ -173,7 +173,7 @@ fn a_generated_record_is_sound_after_its_type_has_got_a_field() {
 
 #[test]
 fn a_generated_column_is_no_fault_after_a_change_of_its_type() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     let schema = "

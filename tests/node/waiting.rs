@@ -72,7 +72,7 @@ const ENDLESS: &str =
 
 #[test]
 fn statement_timeout_ends_what_takes_too_long() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = with_rows(&node);
     client.batch_execute("SET statement_timeout = '200ms'").unwrap();
@@ -104,7 +104,7 @@ fn statement_timeout_ends_what_takes_too_long() {
 
 #[test]
 fn statement_timeout_ends_a_copy_whose_client_keeps_silent() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     with_rows(&node);
     let mut stream = sent(&node, "SET statement_timeout = '200ms'");
@@ -120,7 +120,7 @@ fn statement_timeout_ends_a_copy_whose_client_keeps_silent() {
 
 #[test]
 fn a_client_that_idles_in_a_transaction_is_let_go_and_its_transaction_rolled_back() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut other = with_rows(&node);
     let text = "SET idle_in_transaction_session_timeout = '200ms'; BEGIN; UPDATE t SET b = 0 WHERE a = 1";
@@ -145,7 +145,7 @@ fn a_client_that_idles_in_a_transaction_is_let_go_and_its_transaction_rolled_bac
 
 #[test]
 fn a_client_that_idles_is_let_go_outside_of_a_transaction_only() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut stream = sent(&node, "SET idle_session_timeout = '200ms'; BEGIN");
     read_until(&mut stream, b'Z');
@@ -158,7 +158,7 @@ fn a_client_that_idles_is_let_go_outside_of_a_transaction_only() {
 
 #[test]
 fn a_client_that_leaves_ends_its_statement_and_gives_back_what_it_held() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut other = with_rows(&node);
     let change = "BEGIN; UPDATE t SET b = 0 WHERE a = 1";
@@ -195,7 +195,7 @@ const ENDLESS_ROWS: [&str; 4] = [
 
 #[test]
 fn rows_that_are_made_without_a_wait_can_be_stopped_and_leave_others_their_turn() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start_with(&["--cores", "1"]).unwrap_or_else(|output| panic!("{output}"));
     let mut neighbour = with_rows(&node);
     for text in ENDLESS_ROWS {
@@ -219,7 +219,7 @@ const GRACE: Duration = Duration::from_secs(5);
 
 #[test]
 fn a_node_that_stops_lets_transactions_finish_and_nobody_begin() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     drop(with_rows(&node));
     let mut idle = sent(&node, "SELECT 1");
@@ -247,7 +247,7 @@ fn a_node_that_stops_lets_transactions_finish_and_nobody_begin() {
 
 #[test]
 fn a_node_that_stops_ends_what_takes_too_long_and_finds_nothing_wrong_with_that() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = with_rows(&node);
     // Decisions of transactions over both cores that nothing is written after.

@@ -134,13 +134,13 @@ fn compare(node: &Node) {
 
 #[test]
 fn programs_and_plans_agree_on_one_node() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     compare(&folder.start_encoded());
 }
 
 #[test]
 fn programs_and_plans_agree_on_one_core() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     compare(&folder.start_with(&["--cores", "1"]).unwrap());
 }
 
@@ -148,7 +148,7 @@ fn programs_and_plans_agree_on_one_core() {
 fn locking_reads_and_new_children_hold_and_await_the_same_locks() {
     const CHILD: &str = "INSERT INTO child (a, b) VALUES ('a', 1)";
     const LOCK: &str = "SELECT n FROM t WHERE k = 1 FOR UPDATE";
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start_with(&["--cores", "1"]).unwrap();
     for programs in ["on", "off"] {
         let (mut client, mut holder) = (connect(&node, programs), connect(&node, programs));
@@ -180,7 +180,7 @@ fn locking_reads_and_new_children_hold_and_await_the_same_locks() {
 
 #[test]
 fn an_insert_skips_foreign_keys_only_while_they_are_disabled() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut client = node.connect();
     client.batch_execute(SETUP).unwrap();
@@ -198,7 +198,7 @@ fn an_insert_skips_foreign_keys_only_while_they_are_disabled() {
 
 #[test]
 fn a_change_that_waits_for_its_row_reads_the_clock_afterwards() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let mut holder = node.connect();
     holder
@@ -225,7 +225,7 @@ fn programs_and_plans_agree_on_three_nodes() {
 
 #[test]
 fn an_insert_whose_side_effect_fails_is_not_committed() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start_encoded();
     node.connect().batch_execute("CREATE TABLE t (k int PRIMARY KEY, s text)").unwrap();
     for programs in ["on", "off"] {
@@ -242,7 +242,7 @@ fn an_insert_whose_side_effect_fails_is_not_committed() {
 
 #[test]
 fn an_insert_is_planned_again_if_its_index_is_dropped_meanwhile() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start_encoded();
     let mut client = node.connect();
     client.batch_execute("CREATE TABLE t (k int PRIMARY KEY, s text); CREATE UNIQUE INDEX i ON t (s)").unwrap();
@@ -261,7 +261,7 @@ fn an_insert_is_planned_again_if_its_index_is_dropped_meanwhile() {
 /// A pipeline whose batch ends early releases its tables and takes them again in the same way.
 #[test]
 fn a_writer_that_takes_its_table_again_does_not_deadlock_with_a_table_lock() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start_encoded();
     let mut client = node.connect();
     let table = "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t SELECT generate_series(0, 39), 0";
@@ -282,7 +282,7 @@ fn a_writer_that_takes_its_table_again_does_not_deadlock_with_a_table_lock() {
 
 #[test]
 fn programs_wait_for_the_same_locks_and_commit_no_earlier() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     for programs in ["on", "off"] {
         let (mut client, mut holder) = (connect(&node, programs), connect(&node, programs));

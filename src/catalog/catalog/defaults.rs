@@ -50,6 +50,9 @@ pub enum Preset {
 }
 
 impl Preset {
+    /// That of a new server, or a new cluster of them, for which nobody has chosen.
+    pub const OF_SERVERS: Preset = Preset::Scalable;
+
     /// The one that a database or a configuration describes.
     pub fn of(defaults: Defaults, is_scalable: bool) -> Preset {
         match defaults {
@@ -118,8 +121,29 @@ pub struct Locale {
 /// The row of a catalog that has needed `Feature::PostgresDefaults`. Builds without it refuse the row, and so the catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DefaultsRow {
-    /// What `--defaults` has said.
+    /// What `--defaults` has said, or what a node has assumed without it.
     pub chosen: Option<Preset>,
+    /// Nobody has asked for them, so they yield to the flag while nothing has been created, and to a restored backup's.
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
+    pub is_assumed: bool,
+}
+
+impl DefaultsRow {
+    /// Whether a user has asked for these defaults.
+    pub fn is_given(&self) -> bool {
+        self.chosen.is_some() && !self.is_assumed
+    }
+}
+
+/// Why a starting node wants certain defaults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Choice {
+    /// Its flag names them.
+    Given,
+    /// Its flag names them, but it joins a running cluster, and so only compares.
+    Expected,
+    /// It founds a database, and nobody has chosen.
+    Assumed,
 }
 
 impl Database {
@@ -140,6 +164,11 @@ impl Database {
         self.defaults == Defaults::Distdb && self.locale.is_none()
     }
 
+    /// Whether a plain CREATE DATABASE on a new server makes its like.
+    pub fn is_as_on_new_servers(&self) -> bool {
+        self.preset() == Preset::OF_SERVERS && self.shown_locale() == self.defaults.locale()
+    }
+
     /// The settings that its clients' sessions begin with, below all stored ones.
     pub fn settings(&self) -> Option<(String, String)> {
         (self.defaults == Defaults::Postgres).then(|| ("default_transaction_isolation".into(), "read committed".into()))
@@ -151,17 +180,22 @@ impl Database {
     }
 }
 
-/// What `--defaults` has said, if it was ever stored.
+/// The defaults of new databases, if any were ever stored. Without them these are [`Preset::Distdb`].
 pub fn chosen(catalog: &Catalog) -> Option<Preset> {
     catalog.defaults_row?.chosen
 }
 
+/// Whether a user has asked for the [`chosen`] defaults.
+pub fn is_given(catalog: &Catalog) -> bool {
+    catalog.defaults_row.is_some_and(|row| row.is_given())
+}
+
 /// Gives all databases, and those to come, these defaults. The caller has checked that nothing depends on their locales.
-pub fn choose(catalog: &mut Catalog, preset: Preset) {
+pub fn choose(catalog: &mut Catalog, preset: Preset, choice: Choice) {
     for database in Vec::from_iter(catalog.databases().map(|it| Database::clone(it))) {
         catalog.put_database(database.with_locale(preset, preset.defaults().locale()));
     }
-    catalog.defaults_row = Some(DefaultsRow { chosen: Some(preset) });
+    catalog.defaults_row = Some(DefaultsRow { chosen: Some(preset), is_assumed: choice == Choice::Assumed });
     catalog.has_auto_partitioning |= preset == Preset::Scalable;
 }
 

@@ -248,8 +248,8 @@ impl Catalog {
         restored.objects.comments = backup.objects.comments.clone();
         backup.views().filter(|view| view.is_materialized).for_each(|view| restored.put_view((**view).clone()));
         restored.has_application_sql |= self.has_application_sql;
-        // The nodes are started with their own `--defaults`, which must go on matching.
-        restored.defaults_row = self.defaults_row.filter(|it| it.chosen.is_some()).or(backup.defaults_row);
+        // Nodes that are started with `--defaults` must go on matching.
+        restored.defaults_row = self.defaults_row.filter(|row| row.is_given()).or(backup.defaults_row);
         // A restore neither turns authentication off, nor changes the password that its operator has used.
         if let Some(verifier) = self.roles.administrator_verifier() {
             restored.roles.edit(RoleId::ADMINISTRATOR, |role| role.verifier = Some(verifier.clone()));

@@ -1,9 +1,12 @@
-//! Stores `--defaults` at the first start, and compares it with what is stored at later ones.
+//! Stores the defaults at the first start, and compares `--defaults` with them at later ones.
 
 use super::change_catalog;
 use crate::{
     base::{features::Feature, sqlstate::SqlState},
-    catalog::{Catalog, Preset, Table, defaults},
+    catalog::{
+        Catalog, Preset, Table,
+        defaults::{self, Choice},
+    },
     coordinator::state::shared::Core,
     error::{Error, Result},
 };
@@ -13,21 +16,25 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 const STORE_TIME_MAX: Duration = Duration::from_secs(60);
 const STORE_PAUSE: Duration = Duration::from_millis(200);
 
-/// Makes `wanted` the defaults if nothing has been created yet, and fails if others apply. A node that joins a running cluster
-/// only compares. All nodes may call it at once.
-pub async fn settle(core: &Rc<Core>, wanted: Preset, is_joining: bool) -> Result<()> {
+/// Makes `wanted` the defaults if nothing has been created yet, and fails if the flag contradicts those that apply.
+/// All nodes may call it at once.
+pub async fn settle(core: &Rc<Core>, wanted: Preset, choice: Choice) -> Result<()> {
     let (env, deadline) = (core.shard.env(), core.shard.env().now() + STORE_TIME_MAX);
     let store = |catalog: &mut Catalog| {
-        if is_to_be_stored(catalog, wanted, is_joining)? {
-            defaults::choose(catalog, wanted);
+        if is_to_be_stored(catalog, wanted, choice)? {
+            defaults::choose(catalog, wanted, choice);
         }
         Ok(())
     };
-    while is_to_be_stored(&core.shard.catalog(), wanted, is_joining)? {
-        let feature = if wanted == Preset::Scalable { Feature::AutoPartitioning } else { Feature::PostgresDefaults };
+    while is_to_be_stored(&core.shard.catalog(), wanted, choice)? {
+        let feature = match (choice, wanted) {
+            (Choice::Assumed, _) => Feature::CorrectedResults,
+            (_, Preset::Scalable) => Feature::AutoPartitioning,
+            _ => Feature::PostgresDefaults,
+        };
         match core.shard.router().require_feature(feature) {
-            // Older nodes have these defaults, and could not read the row.
-            Err(_) if wanted == Preset::Distdb => return Ok(()),
+            // Older nodes begin with the defaults `distdb`, and may serve already.
+            Err(_) if wanted == Preset::Distdb || choice == Choice::Assumed => return Ok(()),
             enabled => enabled?,
         }
         // Storing it twice changes nothing, so even an attempt with an unknown outcome can be repeated.
@@ -42,14 +49,15 @@ pub async fn settle(core: &Rc<Core>, wanted: Preset, is_joining: bool) -> Result
     Ok(())
 }
 
-fn is_to_be_stored(catalog: &Catalog, wanted: Preset, is_joining: bool) -> Result<bool> {
+fn is_to_be_stored(catalog: &Catalog, wanted: Preset, choice: Choice) -> Result<bool> {
     let is_unused = || {
         let is_plain = |table: &Arc<Table>| table.indexes.is_empty() && !table.needs_pipeline();
         !catalog.is_restoring() && catalog.first_user_object().is_none() && catalog.tables().all(is_plain)
     };
-    let stored = match defaults::chosen(catalog) {
-        None if !is_joining && is_unused() => return Ok(true),
-        chosen => chosen.unwrap_or_default(),
+    let stored = match (choice, defaults::chosen(catalog)) {
+        (Choice::Assumed, chosen) => return Ok(chosen.is_none() && is_unused()),
+        (Choice::Given, _) if !defaults::is_given(catalog) && is_unused() => return Ok(true),
+        (_, chosen) => chosen.unwrap_or_default(),
     };
     if stored == wanted {
         return Ok(false);

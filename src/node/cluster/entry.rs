@@ -13,6 +13,7 @@
 use super::{Cluster, Identity, names};
 use crate::{
     base::{ids::ShardId, join::join_all, limits::SHARDS_MAX, sqlstate::SqlState},
+    catalog::Preset,
     cluster::{Member, Newcomer, Seat, Settings, Topology, tablet_count},
     config::{NodeAddress, NodeConfig},
     control::{
@@ -21,7 +22,7 @@ use crate::{
     },
     env::{self, Env},
     error::{Error, Result},
-    node::{door::Stage, ports, serve},
+    node::{door::Stage, folder, ports, serve},
     observe::metrics::Registry,
     transport::{self, ANYBODY, Transport, identity::node_name},
 };
@@ -37,7 +38,7 @@ const HOT_SPOT_INTERVAL_SECONDS: u64 = 10;
 /// The program that a node runs in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Host {
-    /// `distdb start`.
+    /// `distdb start` or `distdb demo`.
     Server,
     /// Any other. It may send its calls to the cores that own the keys, so load must not move them unasked.
     Library,
@@ -47,6 +48,11 @@ impl Host {
     /// The setting `hot-spot-interval` that a new node or cluster begins with.
     pub fn hot_spot_interval(self) -> Option<u64> {
         (self == Host::Server).then_some(HOT_SPOT_INTERVAL_SECONDS)
+    }
+
+    /// The defaults that it begins with, unless others are chosen. Shard-local calls need hash tables, whose owners stay put.
+    pub fn first_defaults(self) -> Preset {
+        if self == Host::Server { Preset::OF_SERVERS } else { Preset::Postgres }
     }
 }
 
@@ -155,7 +161,7 @@ async fn meet(
     }
     match join::discover(env, contacts, &member).await? {
         Discovery::Founders(others) => plan(config, [others, vec![member]].concat(), settings),
-        Discovery::Joined(topology) => topology_file::write(env, &config.data_dir, &topology).await.map(|()| *topology),
+        Discovery::Joined(topology) => store_joined(env, config, *topology).await,
     }
 }
 
@@ -208,6 +214,12 @@ async fn join(env: &Env, config: &NodeConfig, contacts: &[Contact], member: Memb
     }
     tracing::info!("asking to join the cluster");
     let joined = join::join(env, contacts, &Newcomer { token: config.token.clone(), member }).await?;
+    store_joined(env, config, joined).await
+}
+
+/// A running cluster keeps its defaults, whatever a new one would get.
+async fn store_joined(env: &Env, config: &NodeConfig, joined: Topology) -> Result<Topology> {
+    folder::end_founding(env, &config.data_dir).await?;
     topology_file::write(env, &config.data_dir, &joined).await?;
     Ok(joined)
 }

@@ -76,7 +76,7 @@ pub(super) async fn run(recovery: &Recovery<'_>, plan: Plan) -> Result<Report> {
         is_resumed: false,
     };
     for NewNode { config, identity, .. } in &nodes {
-        Identity { is_member: true, ..identity.clone() }.write(env, &config.data_dir).await?;
+        Identity { is_member: true, is_founding: false, ..identity.clone() }.write(env, &config.data_dir).await?;
         topology_file::write(env, &config.data_dir, &topology).await?;
         report.write(env, &config.data_dir, report::FILE).await?;
     }

@@ -334,7 +334,7 @@ fn every_kind_of_statement_has_a_case() {
 
 #[test]
 fn each_user_runs_only_what_is_granted() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     set_retention(&node, "3600");
     let mut administrator = require_passwords(&node, &USERS[..3]);

@@ -61,7 +61,7 @@ pub fn steps(context: &Context, contents: Contents) -> Result<Vec<Step>> {
     let viewer = &Viewer::new(catalog, database, &neutral);
     let dump = &mut Dump { viewer, session: &context.session, contents, items: Vec::new(), roles: BTreeSet::new() };
     dump.add(Phase::Start, &[], set_time_zone(dump.time_zone()));
-    if let Some(found) = catalog.database_by_id(database).filter(|it| !it.is_as_released()) {
+    if let Some(found) = catalog.database_by_id(database).filter(|it| !it.is_as_on_new_servers()) {
         dump.warn(format!("restore it into a database that was created with {}", creation_options(found)));
     }
     if catalog.keyspaces().any(|keyspace| keyspace.replication.leader_zone.is_some()) {

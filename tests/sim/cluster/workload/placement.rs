@@ -1,15 +1,18 @@
 //! With the defaults `scalable`: tables change their partitioning, and indexes their placement. The other workloads check the rows.
 
 use super::{super::client::Client, Workload};
-use distdb::{catalog::Preset, env::TaskClass};
+use distdb::{
+    catalog::{Preset, defaults::Choice},
+    env::TaskClass,
+};
 use std::{rc::Rc, time::Duration};
 
-/// Does what `--defaults scalable` does at the first start.
+/// Does what a new server does at its first start.
 pub async fn choose_defaults(mut client: Client) {
     loop {
         if let Some(door) = client.any_door() {
             let coordinator = door.coordinator.clone();
-            let choosing = async move { coordinator.settle_defaults(Preset::Scalable, false).await };
+            let choosing = async move { coordinator.settle_defaults(Preset::Scalable, Choice::Given).await };
             if let Some(Ok(())) = door.env.spawn(TaskClass::Query, choosing).await {
                 return;
             }
