@@ -315,7 +315,7 @@ impl Coordinator {
 
     /// Starts this core's jobs for partitions, lost writes and time zones; they run until it stops.
     pub fn reshape(&self) {
-        jobs::start_partition_jobs(&self.0, row_expiry::starter());
+        jobs::start_partition_jobs(&self.0, row_expiry::starter(&self.0));
         lost_writes::start(&self.0);
         self.0.shard.env().spawn(TaskClass::Background, index_rebuilds::run(Rc::downgrade(&self.0))).detach();
     }

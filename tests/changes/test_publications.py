@@ -105,6 +105,7 @@ def expiry(servers: Servers) -> None:
     wait_for("the deletes", lambda: metric(node, "deleted_rows_total") == 2 and metric(node, "errors_total"))
     assert (metric(node, "lag_seconds") or 0) > 3600
     node.process.wait_for_output("expired rows of table public.t")
+    wait_for("the problem", lambda: "cannot be deleted: SQLSTATE 23503" in call(node, "GET", "/health"))
 
     paused = "SELECT count(*) FROM pg_class WHERE 'ttl_paused=true' = ANY (reloptions)"
     assert node.value(paused) == 0
@@ -123,6 +124,7 @@ def expiry(servers: Servers) -> None:
 
     node.sql("DROP TABLE child")
     wait_for("the last delete", lambda: metric(node, "lag_seconds") == 0 and not node.sql("TABLE t"))
+    assert "cannot be deleted" not in call(node, "GET", "/health")
     assert node.value("SELECT k FROM old") == 1
     node.sql("DROP TABLE t")
     wait_for("the end of the metrics", lambda: metric(node, "paused") is None)

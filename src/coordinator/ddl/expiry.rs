@@ -14,34 +14,29 @@ use crate::{
         expiry::{self, Expiry, TTL, TTL_COLUMN, TTL_PAUSED},
         replacement,
     },
-    coordinator::execution::Execution,
+    coordinator::{execution::Execution, state::connection::Connection},
     error::{Error, Result},
 };
-use std::time::Duration;
-
-const DAY_SECONDS: u64 = 24 * 60 * 60;
-/// So long ago is still a valid time.
-const TTL_MAX: Duration = Duration::from_secs(1000 * 366 * DAY_SECONDS);
 
 fn invalid(message: String) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-/// The interval of a `ttl`, and about how long it is.
-pub fn parse_ttl(written: &str) -> Result<(Interval, Duration)> {
-    let length = |it: Interval| {
-        let days = 30 * u64::try_from(it.months).ok()? + u64::try_from(it.days).ok()?;
-        Some(Duration::from_secs(days * DAY_SECONDS) + Duration::from_micros(u64::try_from(it.micros).ok()?))
+/// Fails unless a new `ttl` has one meaning. A dump may have any that an earlier release has stored, and its script turns off
+/// `check_function_bodies`.
+fn check_ttl(connection: &Connection, written: &str) -> Result<()> {
+    let Some((interval, _)) = expiry::parse_ttl(written) else {
+        return Err(invalid(format!("invalid value for parameter \"{TTL}\": {written}"))
+            .with_hint("Give an interval with its unit, from '0 seconds' to '1000 years'."));
     };
-    // An interval without a unit is in seconds, which would delete nearly everything if days were meant.
-    let has_unit = written.contains(|c: char| c.is_ascii_alphabetic() || c == ':');
-    if let Ok(Value::Interval(interval)) = text::parse(written, DataType::of(TypeKind::Interval))
-        && let Some(length) = length(interval).filter(|length| *length <= TTL_MAX && (has_unit || interval.micros == 0))
-    {
-        return Ok((interval, length));
+    let clear = expiry::clear_ttl(written);
+    let is_restored = connection.settings.get("check_function_bodies").as_deref() == Some("off");
+    if clear == written || is_restored || interval == Interval::default() {
+        return Ok(());
     }
-    Err(invalid(format!("invalid value for parameter \"{TTL}\": {written}"))
-        .with_hint("Give an interval with its unit, from '0 seconds' to '1000 years'."))
+    Err(invalid(format!("ambiguous value for parameter \"{TTL}\": {written}"))
+        .with_detail(format!("As an interval it is {clear}."))
+        .with_hint("Write each number with its unit, such as '6 months', '6 minutes' or '1 day 12 hours'."))
 }
 
 /// Applies lists of `name=value` and of names to a descriptor.
@@ -60,7 +55,9 @@ pub fn apply(execution: &Execution<'_>, table: &mut Table, set: &[String], reset
         [None, None, None] => None,
         [Some(ttl), Some(column), paused] => {
             execution.connection.core.shard.router().require_feature(Feature::RowExpiry)?;
-            parse_ttl(&ttl)?;
+            if set.iter().any(|it| it.split('=').next() == Some(TTL)) {
+                check_ttl(execution.connection, &ttl)?;
+            }
             let paused = paused.map(|it| text::parse(&it, DataType::of(TypeKind::Bool))).transpose()?;
             let column = table.columns[position_of(table, &column)?].id;
             Some(Box::new(Expiry { column, ttl, is_paused: matches!(paused, Some(Value::Bool(true))) }))

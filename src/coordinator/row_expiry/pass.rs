@@ -1,9 +1,13 @@
 //! One pass over a table: a single query finds the expired rows, and small transactions delete them by their keys.
 
-use super::statements::{Expired, Subject};
+use super::{
+    Schedule,
+    referrers::Referrers,
+    statements::{Cutoff, Expired, Subject},
+};
 use crate::{
-    base::{boxed::boxed, ids::TableId, sqlstate::SqlState},
-    coordinator::state::{connection::UNIX_TO_2000_MICROS, shared::Core},
+    base::{boxed::boxed, datetime::MICROS_PER_MINUTE, ids::TableId, sqlstate::SqlState},
+    coordinator::state::shared::Core,
     error::{Error, Result},
 };
 use std::{
@@ -24,16 +28,22 @@ const REST_FACTOR: u32 = 10;
 const REST_MAX: Duration = Duration::from_secs(3600);
 /// After deleting for so long, a pass releases its snapshot and lets other tables have a turn.
 const TURN: Duration = Duration::from_secs(60);
+/// A row that passes have left without an error for so long is reported.
+const LEFT_MICROS_MAX: i64 = MICROS_PER_MINUTE;
 
-/// What the passes over a table leave for the schedule.
+/// What the passes over a table leave for the schedule. Times in microseconds are those of the job's clock.
 #[derive(Default)]
 pub struct Progress {
     pub is_running: Cell<bool>,
     pub next_pass: Cell<Duration>,
-    /// When the oldest row expired that may still be there, by [`clock`].
+    /// When the oldest row expired that may still be there.
     pub overdue_since: Cell<Option<i64>>,
     pub deleted: Cell<u64>,
     pub errors: Cell<u64>,
+    /// Why expired rows stay. Every role can read it, so it has no message of a trigger.
+    pub trouble: RefCell<Option<Error>>,
+    /// The time of the first pass that has left the oldest row.
+    first_left: Cell<Option<i64>>,
     /// The message of the last pass's error, which is not logged again.
     logged: RefCell<Option<String>>,
 }
@@ -44,62 +54,90 @@ impl Progress {
     }
 }
 
-/// The wall clock, as a `timestamptz`.
-pub fn clock(core: &Core) -> i64 {
-    core.shard.env().wall_micros() - UNIX_TO_2000_MICROS
-}
-
-/// Makes a pass, and schedules the next.
-pub async fn run(core: Rc<Core>, table: TableId, progress: Rc<Progress>) {
-    if let Some(subject) = Subject::of(&core.shard.catalog(), table) {
-        let (began, useful) = (core.shard.env().now(), Duration::ZERO);
-        let mut pass =
-            Pass { core: &core, subject: &subject, progress: &progress, began, useful, left: None, has_failed: false };
-        let outcome = pass.sweep().await;
-        progress.next_pass.set(core.shard.env().now() + pass.finish(outcome));
+/// Makes a pass for the rows that have expired by `now`, and schedules the next.
+pub async fn run(core: Rc<Core>, schedule: Rc<Schedule>, table: TableId, progress: Rc<Progress>, now: i64) {
+    let (subject, referrers) = (Subject::of(&core.shard.catalog(), table), Referrers::of(&core.shard.catalog(), table));
+    if let Some(subject) = &subject {
+        let mut pass = Pass {
+            core: &core,
+            schedule: &schedule,
+            subject,
+            referrers: referrers.as_ref(),
+            progress: &progress,
+            began: core.shard.env().now(),
+            useful: Duration::ZERO,
+            has_failed: false,
+        };
+        let outcome = pass.sweep(now).await;
+        progress.next_pass.set(core.shard.env().now() + pass.finish(outcome, now));
     }
     progress.is_running.set(false);
 }
 
 struct Pass<'a> {
     core: &'a Rc<Core>,
+    schedule: &'a Schedule,
     subject: &'a Subject,
+    referrers: Option<&'a Referrers>,
     progress: &'a Progress,
     began: Duration,
     /// The time of the transactions that have deleted rows, with their pauses.
     useful: Duration,
-    /// When the oldest row expired that was found but not deleted.
-    left: Option<i64>,
     has_failed: bool,
 }
 
 impl Pass<'_> {
     /// False if it has stopped early.
-    async fn sweep(&mut self) -> Result<bool> {
-        let mut search = boxed(self.subject.search(self.core)).await?;
+    async fn sweep(&mut self, now: i64) -> Result<bool> {
+        let (cutoff, mut may_have_left) = (self.subject.cutoff(now)?, false);
+        let mut search = boxed(self.subject.search(self.core, cutoff)).await?;
         while let Some(rows) = search.next().await? {
             rows.iter().for_each(|row| self.progress.note_overdue(row.since));
-            let mut batches = Vec::from_iter(rows.chunks(BATCH_ROWS).rev());
-            while let Some(batch) = batches.pop() {
+            // Each with the referrers that are yet to be tried for it.
+            let mut batches = Vec::from_iter(rows.chunks(BATCH_ROWS).rev().map(|batch| (batch, self.referrers)));
+            while let Some((batch, referrers)) = batches.pop() {
                 // The next pass repeats the wasted work, so that must be the smaller part.
                 if !self.is_wanted() || self.useful > TURN.max(self.wasted()) {
                     return Ok(false);
                 }
-                let (env, began) = (self.core.shard.env(), self.core.shard.env().now());
-                let outcome = boxed(self.subject.delete(self.core, search.cutoff, batch)).await?;
-                env.sleep(env.now().saturating_sub(began).max(PAUSE_MIN)).await;
+                let mut outcome = self.delete(cutoff, batch, None).await?;
+                may_have_left |= outcome.as_ref().ok() != Some(&(batch.len() as u64));
+                if referrers.is_some() && outcome.as_ref().is_err_and(is_still_referenced) {
+                    outcome = self.delete(cutoff, batch, referrers).await?;
+                    // Live rows refer to what is left of it. A trigger may still delete those.
+                    batches.extend(outcome.is_ok().then_some((batch, None)));
+                }
                 match outcome {
-                    Ok(deleted) => self.note_deleted(batch, deleted, env.now().saturating_sub(began)),
+                    Ok(_) => {}
                     // Halving isolates the rows that cannot be deleted.
-                    Err(_) if batch.len() > 1 => batches.extend(batch.chunks(batch.len().div_ceil(2)).rev()),
-                    Err(error) => {
-                        self.note_error(&error);
-                        self.note_deleted(batch, Vec::new(), Duration::ZERO);
+                    Err(_) if batch.len() > 1 => {
+                        batches.extend(batch.chunks(batch.len().div_ceil(2)).rev().map(|half| (half, referrers)));
                     }
+                    Err(error) => self.note_error(&error),
                 }
             }
         }
+        // A row that its batch did not delete may have been refreshed, or deleted with another.
+        let left = if may_have_left { boxed(self.subject.oldest(self.core, cutoff)).await? } else { None };
+        self.progress.overdue_since.set(left);
         Ok(true)
+    }
+
+    /// Runs one transaction and its pause, and counts the deleted rows.
+    async fn delete(&mut self, cutoff: Cutoff, rows: &[Expired], with: Option<&Referrers>) -> Result<Result<u64>> {
+        let (core, subject) = (self.core, self.subject);
+        let (env, began) = (core.shard.env(), core.shard.env().now());
+        let outcome = match with {
+            Some(referrers) => boxed(referrers.delete(core, subject, cutoff, rows)).await?,
+            None => boxed(subject.delete(core, cutoff, rows)).await?.map(|count| vec![(subject.table, count)]),
+        };
+        outcome.iter().flatten().for_each(|(table, count)| self.schedule.count_deleted(*table, *count));
+        env.sleep(env.now().saturating_sub(began).max(PAUSE_MIN)).await;
+        let deleted = outcome.map(|counts| counts.iter().map(|(_, count)| count).sum::<u64>());
+        if matches!(deleted, Ok(1..)) {
+            self.useful += env.now().saturating_sub(began);
+        }
+        Ok(deleted)
     }
 
     fn is_wanted(&self) -> bool {
@@ -110,50 +148,55 @@ impl Pass<'_> {
         self.core.shard.env().now().saturating_sub(self.began + self.useful)
     }
 
-    /// `deleted` has [`Expired::since`] of the rows that have gone.
-    fn note_deleted(&mut self, batch: &[Expired], mut deleted: Vec<i64>, took: Duration) {
-        self.progress.deleted.update(|count| count + deleted.len() as u64);
-        if !deleted.is_empty() {
-            self.useful += took;
-        }
-        for row in batch {
-            match deleted.iter().position(|since| *since == row.since) {
-                Some(place) => _ = deleted.swap_remove(place),
-                None => self.left = self.left.into_iter().chain([row.since]).min(),
-            }
-        }
-    }
-
-    /// Losing against another transaction is no error. The lag shows if it keeps happening.
+    /// Losing against another transaction is no error. It is reported if it keeps happening.
     fn note_error(&mut self, error: &Error) {
         if error.state() == SqlState::LOCK_NOT_AVAILABLE || error.state().as_str().starts_with("40") {
             return;
         }
         self.progress.errors.update(|count| count + 1);
-        if !std::mem::replace(&mut self.has_failed, true)
-            && self.progress.logged.replace(Some(error.message().to_owned())).as_deref() != Some(error.message())
-        {
+        if std::mem::replace(&mut self.has_failed, true) {
+            return;
+        }
+        let hint = "The node's log has the error. Remove its cause, or give the rows a later time or NULL.";
+        let trouble = self.trouble(&format!("SQLSTATE {}", error.state().as_str())).with_hint(hint);
+        self.progress.trouble.replace(Some(trouble));
+        if self.progress.logged.replace(Some(error.message().to_owned())).as_deref() != Some(error.message()) {
             tracing::warn!(%error, "expired rows of {} cannot be deleted", self.subject);
         }
     }
 
+    fn trouble(&self, cause: &str) -> Error {
+        let message = format!("expired rows of {} cannot be deleted: {cause}", self.subject);
+        Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+    }
+
     /// Gives the time until the next pass.
-    fn finish(mut self, outcome: Result<bool>) -> Duration {
+    fn finish(mut self, outcome: Result<bool>, now: i64) -> Duration {
+        let progress = self.progress;
         let rest = match outcome {
             _ if !self.is_wanted() => return Duration::ZERO,
             Ok(false) => return Duration::ZERO,
-            Ok(true) => {
-                self.progress.overdue_since.set(self.left);
-                self.progress.logged.borrow_mut().take_if(|_| !self.has_failed);
-                (self.wasted() * REST_FACTOR).min(REST_MAX)
-            }
+            Ok(true) => self.wasted() * REST_FACTOR,
             Err(error) => {
-                self.progress.note_overdue(clock(self.core));
+                progress.note_overdue(now);
                 self.note_error(&error);
                 // Most of the time may have been a wait for a tablet.
-                self.wasted().min(REST_MAX)
+                self.wasted()
             }
         };
-        (self.subject.ttl_length / 10).clamp(INTERVAL_MIN, INTERVAL_MAX).max(rest)
+        let first_left = |since: i64| progress.first_left.get().filter(|first| since <= *first).unwrap_or(now);
+        progress.first_left.set(progress.overdue_since.get().map(first_left));
+        if !self.has_failed {
+            let is_stuck = progress.first_left.get().is_some_and(|first| now - first >= LEFT_MICROS_MAX);
+            let hint =
+                "End the transaction that locks them or their children, or correct the trigger that returns NULL.";
+            progress.trouble.replace(is_stuck.then(|| self.trouble("a lock or a trigger keeps them").with_hint(hint)));
+            progress.logged.take();
+        }
+        (self.subject.ttl_length / 10).clamp(INTERVAL_MIN, INTERVAL_MAX).max(rest.min(REST_MAX))
     }
+}
+
+fn is_still_referenced(error: &Error) -> bool {
+    [SqlState::FOREIGN_KEY_VIOLATION, SqlState::RESTRICT_VIOLATION].contains(&error.state())
 }

@@ -9,7 +9,10 @@ use crate::{
         value::Value,
     },
     coordinator::{
-        execution::plan::{CachedPlan, check_types, plan_size::kept_bytes},
+        execution::{
+            nested::parse_generated,
+            plan::{CachedPlan, check_types, plan_size::kept_bytes},
+        },
         state::shared::plan_cache::SharedPlan,
     },
     error::{Error, Result},
@@ -56,6 +59,22 @@ impl Prepared {
         let mut prepared = Prepared::of(session, plan)?;
         prepared.declare(session, parameter_oids);
         Ok(prepared)
+    }
+
+    /// Makes a portal without a name for a statement of a job, which means all rows of the tables that the session's role owns. That
+    /// holds only for this text, not for its triggers and functions. A client with the same text cannot find its plan in the cache.
+    pub(in crate::coordinator) async fn bind_generated(
+        session: &mut Session,
+        text: &str,
+        values: Vec<Value>,
+    ) -> Result<()> {
+        session.check_serving()?;
+        session.begin_running()?;
+        let parsed = parse_generated(&session.connection, text).await?;
+        let prepared = Prepared::new(session, parsed, &[]).await?;
+        // While it is held, it is not evicted and parsed again as a client's text.
+        let _held = super::statements::insert(session, "", prepared)?;
+        session.bind("", "", values).await
     }
 
     /// The client has declared these parameter types, and may learn the columns before the statement runs.

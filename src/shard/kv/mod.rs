@@ -8,6 +8,7 @@
 pub mod closed;
 pub mod conflicts;
 mod deadlocks;
+pub mod expiry_clock;
 pub mod exports;
 pub mod followers;
 pub mod history;

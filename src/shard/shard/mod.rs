@@ -74,7 +74,7 @@ use crate::{
     cluster::Topology,
     control::{Control, disk_watch},
     env::{Env, TaskClass, Tasks},
-    error::Result,
+    error::{Error, Result},
     fragment::{Fragments, scratch::Scratch},
     kv::Kv,
     rpc::{Dispatcher, NodeOptions, Router, calls},
@@ -91,6 +91,7 @@ use crate::{
     txn::{self, Transactions},
 };
 use std::{
+    cell::RefCell,
     path::PathBuf,
     rc::{Rc, Weak},
     sync::{Arc, OnceLock},
@@ -142,6 +143,7 @@ struct Parts {
     fragments: Fragments,
     listeners: Listeners,
     dispatch: Dispatch,
+    job_troubles: RefCell<Vec<Error>>,
     /// Cancelled when the shard is closed.
     tasks: Tasks,
 }
@@ -185,8 +187,18 @@ impl Shard {
                 let control = Control::new(router.clone());
                 let (kv, fragments) =
                     (Kv::new(router.clone(), control.clone()), Fragments::new(router.clone(), scratch));
-                let (listeners, dispatch) = (Listeners::default(), Dispatch::default());
-                Parts { tablets, router, control, kv, fragments, listeners, dispatch, tasks: Tasks::new(env) }
+                let (listeners, dispatch, job_troubles) = Default::default();
+                Parts {
+                    tablets,
+                    router,
+                    control,
+                    kv,
+                    fragments,
+                    listeners,
+                    dispatch,
+                    job_troubles,
+                    tasks: Tasks::new(env),
+                }
             }));
             shard.tasks().spawn(TaskClass::Query, shard.clone().take_requests(requests));
             shard.tasks().spawn(TaskClass::Query, shard.clone().take_answers(answers));
@@ -341,6 +353,12 @@ impl Shard {
         &self.0.listeners
     }
 
+    /// The problems of the coordinator's jobs, which [`Shard::status`] adds to the core's own.
+    #[doc(hidden)]
+    pub fn job_troubles(&self) -> &RefCell<Vec<Error>> {
+        &self.0.job_troubles
+    }
+
     /// The current statistics.
     pub fn status(&self) -> Status {
         let Parts { tablets, fragments, dispatch, .. } = &*self.0;
@@ -362,7 +380,7 @@ impl Shard {
             ailing: tablets.unhealthy_replicas(),
             log: tablets.log().statistics(),
             lsm: tablets.tree_statistics(),
-            troubles: tablets.troubles(),
+            troubles: [tablets.troubles(), self.job_troubles().borrow().clone()].concat(),
         }
     }
 }

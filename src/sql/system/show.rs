@@ -117,6 +117,7 @@ fn options(catalog: &Catalog, table: &Table, keyspace: &Keyspace) -> Vec<String>
         Engine::Memory => options.push("engine = 'memory'".into()),
     }
     options.extend(expiry::options(table).into_iter().map(|(name, value)| match name {
+        expiry::TTL => format!("{name} = {}", definitions::literal(&expiry::clear_ttl(value))),
         expiry::TTL_PAUSED => format!("{name} = {value}"),
         _ => format!("{name} = {}", definitions::literal(value)),
     }));

@@ -20,7 +20,7 @@ fn upsert(value: &str) -> String {
     format!("INSERT INTO t VALUES (1, '{value}') ON CONFLICT (k) DO UPDATE SET v = excluded.v")
 }
 
-fn shift_clock(machine: &Machine, seconds: i64) {
+pub(super) fn shift_clock(machine: &Machine, seconds: i64) {
     machine.set_clock(WallClock { ahead_micros: seconds * 1_000_000, gains_micros: 0 });
 }
 

@@ -178,6 +178,8 @@ mod routine_cost_tests;
 #[cfg(test)]
 mod row_count_tests;
 #[cfg(test)]
+mod row_expiry_tests;
+#[cfg(test)]
 mod scale_tests;
 #[cfg(test)]
 mod scan_tests;

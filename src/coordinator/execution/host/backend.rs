@@ -21,6 +21,7 @@ use crate::{
         state::{activity::cluster_activity::ClusterActivity, shared::Core, transaction::snapshots},
     },
     error::{Error, Result},
+    kv::expiry_clock,
     rpc::activity::ActivityRequest,
     sql::expr::{SessionFacts, functions::backend::BackendCall},
 };
@@ -75,6 +76,7 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
             .await
         }
         BackendCall::LogPosition => Ok(Value::bytea(node_totals(core, ["log_position"]).await?[0].to_be_bytes())),
+        BackendCall::ConfirmClock => confirm_clock(core, session).await,
         BackendCall::ExportSnapshot => Err(Error::internal("a snapshot is exported without its transaction")),
         BackendCall::StartTime => Ok(timestamp(core.started_micros)),
         BackendCall::ClientAddress => client().map_or(Ok(Value::Null), |address| {
@@ -83,6 +85,23 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
         BackendCall::ClientPort => Ok(client().map_or(Value::Null, |address| Value::Int4(address.port().into()))),
         BackendCall::Statement => Ok(own().and_then(|own| own.statement_text()).map_or(Value::Null, Value::text)),
     }
+}
+
+/// The job takes over the stored time (`row_expiry/clock.rs`). It has none while no table expires, and none is left behind then.
+async fn confirm_clock(core: &Core, session: &SessionFacts) -> Result<Value> {
+    if !session.catalog.roles().is_superuser(session.current_role()) {
+        let error = Error::new(SqlState::INSUFFICIENT_PRIVILEGE, "permission denied to confirm the clock");
+        return Err(error.with_hint("Only a superuser may."));
+    }
+    if core.shard.router().topology().live_members().count() > 1 {
+        let error = Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "only a majority of nodes can confirm a cluster's clock",
+        );
+        return Err(error.with_hint("Start the nodes that are down, and run NTP on all nodes."));
+    }
+    let confirm = |stored: Option<i64>| stored.map(|_| core.shard.env().wall_micros());
+    expiry_clock::update(core.shard.kv(), &confirm).await.map(|_| Value::text(""))
 }
 
 async fn reset(core: &Core, session: &SessionFacts, request: ActivityRequest) -> Result<Value> {

@@ -228,6 +228,11 @@ pub async fn parse(execution: &Execution<'_>, text: &str) -> Result<Parsed> {
     only_statement(execution.connection.preemptible().run(|| Script::new(text)).await?)
 }
 
+/// The same for one that the server has generated.
+pub async fn parse_generated(connection: &Connection, text: &str) -> Result<Parsed> {
+    only_statement(connection.preemptible().run(|| Script::with_variables(text, Variables::of_generated())).await?)
+}
+
 fn only_statement(mut script: Script) -> Result<Parsed> {
     if script.statements() > 1 {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement"));
@@ -237,9 +242,7 @@ fn only_statement(mut script: Script) -> Result<Parsed> {
 
 /// Plans one statement with parameters of these types. The server must have generated it: its names need no USAGE on their schemas.
 pub async fn plan(execution: &Execution<'_>, text: &str, parameters: &[DataType]) -> Result<CachedPlan> {
-    let script =
-        execution.connection.preemptible().run(|| Script::with_variables(text, Variables::of_generated())).await?;
-    let parsed = only_statement(script)?;
+    let parsed = parse_generated(execution.connection, text).await?;
     boxed(CachedPlan::with_types(execution.connection, parsed, parameters)).await
 }
 

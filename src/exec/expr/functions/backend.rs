@@ -3,6 +3,7 @@
 use super::integer;
 use crate::{
     base::{
+        features::Feature,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -29,6 +30,8 @@ pub enum BackendCall {
     ResetStatements,
     /// Zeroes the counters of the session's database and its tables.
     ResetCounters,
+    /// The wall clock of a single node is right, and rows may expire by it.
+    ConfirmClock,
     ExportSnapshot,
     StartTime,
     /// The bytes that the logs of this node have taken since they were created.
@@ -62,6 +65,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("pg_stat_get_dead_tuples", &[OID], INT8, |_, _| Ok(Value::Int8(0))).stable(),
     hosted("pg_stat_statements_reset", &[], VOID, |_, _| ask(BackendCall::ResetStatements)),
     hosted("pg_stat_reset", &[], VOID, |_, _| ask(BackendCall::ResetCounters)),
+    hosted("distdb_confirm_clock", &[], VOID, |_, _| ask(BackendCall::ConfirmClock))
+        .needs_feature(Feature::CorrectedResults),
     hosted("pg_restore_relation_stats", &[ANY], BOOL, |_, all| restore_statistics(all, false)).variadic().nullable(),
     hosted("pg_restore_attribute_stats", &[ANY], BOOL, |_, all| restore_statistics(all, true)).variadic().nullable(),
     hosted("pg_export_snapshot", &[], TEXT, |_, _| ask(BackendCall::ExportSnapshot)),
