@@ -63,8 +63,8 @@ pub fn shown_membership(tool: Option<DumpTool>, roles: &Roles, member: &Role, it
     }
 }
 
-/// From version 16 on, a grantor must have got the role WITH ADMIN OPTION before. Here CREATEROLE is enough, and the option may
-/// have been revoked since.
+/// From version 16 on, a grantor must have got the role WITH ADMIN OPTION before. Up to release 0.4 CREATEROLE was enough, and
+/// the option may have been revoked since.
 fn has_restorable_grantor(roles: &Roles, member: RoleId, membership: &Membership) -> bool {
     let as_admin = |id| roles.get(id)?.member_of.iter().find(|it| it.role == membership.role && it.is_admin);
     let (mut grantor, mut seen) = (membership.grantor, BTreeSet::from([member]));

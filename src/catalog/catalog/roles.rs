@@ -109,6 +109,16 @@ impl Membership {
     pub fn new(role: RoleId, grantor: RoleId, is_admin: bool) -> Membership {
         Membership { role, grantor, is_admin, inherits: None, forbids_set: false }
     }
+
+    /// What a role with CREATEROLE gets of a role that it creates: the right to manage it, but none of its privileges.
+    pub fn of_creator(role: RoleId) -> Membership {
+        Membership { inherits: Some(false), forbids_set: true, ..Membership::new(role, RoleId::ADMINISTRATOR, true) }
+    }
+
+    /// Only a superuser changes such a membership, so its member may have a second one in the same role.
+    pub fn is_of_creator(&self) -> bool {
+        *self == Membership::of_creator(self.role)
+    }
 }
 
 /// What is granted on the objects that a role creates.

@@ -2,7 +2,7 @@
 
 use super::Edit;
 use crate::{
-    base::sqlstate::SqlState,
+    base::{ids::SchemaId, sqlstate::SqlState},
     catalog::Object,
     error::{Error, Result},
     sql::{
@@ -16,6 +16,20 @@ use crate::{
 /// The object for a function, which is created if need be. Fails with `missing` if there is no such function.
 pub(super) fn secure(edit: &mut Edit<'_>, target: &Target, missing: Error) -> Result<Object> {
     let (function, extension) = find(Finder { catalog: &edit.catalog, session: edit.scope }, target, missing)?;
+    object_of(edit, function, extension)
+}
+
+/// The objects for the functions of the extensions in a schema.
+pub(super) fn secure_all_in(edit: &mut Edit<'_>, schema: SchemaId) -> Result<Vec<Object>> {
+    let installed = |function: BuiltIn| {
+        let extension = edit.catalog.extension_named(edit.scope.database, function.definition.extension?)?;
+        (extension.schema == schema && !function.is_operator()).then_some((function, extension.oid))
+    };
+    let functions = Vec::from_iter(built_in().filter_map(installed));
+    functions.into_iter().map(|(function, extension)| object_of(edit, function, Some(extension))).collect()
+}
+
+fn object_of(edit: &mut Edit<'_>, function: BuiltIn, extension: Option<u32>) -> Result<Object> {
     let object = edit.catalog.secure_function(edit.scope.database, function.key(), extension);
     object.ok_or_else(|| Error::new(SqlState::INVALID_CATALOG_NAME, "the database of this session was dropped"))
 }

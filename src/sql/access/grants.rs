@@ -215,10 +215,14 @@ fn of_the_system(name: &str) -> Error {
     )
 }
 
-fn all_in(edit: &Edit<'_>, kind: Kind, schemas: &[String]) -> Result<Vec<Object>> {
-    let (catalog, mut objects) = (&edit.catalog, Vec::new());
+fn all_in(edit: &mut Edit<'_>, kind: Kind, schemas: &[String]) -> Result<Vec<Object>> {
+    let mut objects = Vec::new();
     for name in schemas {
         let schema = find_schema(edit, name)?;
+        if matches!(kind, Kind::Function | Kind::Routine) {
+            objects.extend(built_in::secure_all_in(edit, schema)?);
+        }
+        let catalog = &edit.catalog;
         catalog.require(edit.scope.actor.role, Object::Schema(schema), Privileges::USAGE)?;
         let built_in = catalog.records_table().filter(|table| table.schema == schema && catalog.is_built_in(table));
         let members = catalog.members_of(schema).into_iter().chain(built_in.map(|table| table.id.0));

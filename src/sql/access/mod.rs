@@ -1,4 +1,4 @@
-//! Roles and privileges in SQL, by the rules of PostgreSQL 15.
+//! Roles and privileges in SQL, by the rules of PostgreSQL 15, but with the CREATEROLE of later versions.
 //!
 //! [`check`] decides whether a role may run a planned statement. [`apply`] carries out the statements that manage roles, owners
 //! and grants on a copy of the catalog, and makes their checks as it goes.
@@ -31,6 +31,7 @@ pub use super::resolve::objects::find_role;
 pub use authorize::{check, check_needs};
 pub(super) use owners::check_transfer;
 pub use roles::password_verifier;
+pub(super) use roles::require_manager;
 
 impl Scope<'_> {
     /// The role that a name or keyword means.

@@ -11,7 +11,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{ADMINISTRATOR_NAME, Membership, Role, Verifier},
+    catalog::{ADMINISTRATOR_NAME, Catalog, Membership, Role, Verifier},
     error::{Error, Result},
     sql::syntax::access::{MembershipChange, MembershipOptions, Password, RoleName, RoleOptions},
 };
@@ -23,7 +23,7 @@ pub(super) fn create(edit: &mut Edit<'_>, name: &str, options: &RoleOptions) -> 
     if options.is_superuser == Some(true) {
         require_superuser(edit, "create")?;
     }
-    require_createrole(edit, "permission denied to create role")?;
+    require_createrole(&edit.catalog, edit.scope.actor.role, "create")?;
     check_new_name(edit, name)?;
     if edit.catalog.roles().iter().count() >= ROLES_MAX {
         return Err(too_many("roles", ROLES_MAX));
@@ -32,15 +32,18 @@ pub(super) fn create(edit: &mut Edit<'_>, name: &str, options: &RoleOptions) -> 
     set_options(edit, &mut role, options)?;
     let (id, grantor) = (role.id, edit.scope.actor.role);
     edit.catalog.roles_mut().put(role);
+    if !edit.catalog.roles().is_superuser(grantor) {
+        edit.catalog.roles_mut().edit(grantor, |creator| creator.member_of.push(Membership::of_creator(id)));
+    }
     for group in &options.in_roles {
         let group = edit.scope.role(&edit.catalog, group)?.id;
         require_admin(edit, group)?;
-        add_member(edit, id, Membership::new(group, grantor, false))?;
+        add_member(edit, id, (group, grantor), MembershipOptions::default())?;
     }
-    for (members, is_admin) in [(&options.members, false), (&options.admins, true)] {
+    for (members, admin) in [(&options.members, None), (&options.admins, Some(true))] {
         for member in members {
             let member = edit.scope.role(&edit.catalog, member)?.id;
-            add_member(edit, member, Membership::new(id, grantor, is_admin))?;
+            add_member(edit, member, (id, grantor), MembershipOptions { admin, ..MembershipOptions::default() })?;
         }
     }
     Ok(())
@@ -55,7 +58,7 @@ pub(super) fn alter(edit: &mut Edit<'_>, name: &RoleName, options: &RoleOptions)
     check_not_replicating(edit, role.id, "alter")?;
     let is_only_password = *options == RoleOptions { password: options.password.clone(), ..RoleOptions::default() };
     if role.id != edit.scope.actor.role || !is_only_password {
-        require_createrole(edit, "permission denied to alter role")?;
+        require_manager(&edit.catalog, edit.scope.actor.role, role.id, "alter")?;
     }
     let had_password = role.verifier.is_some();
     set_options(edit, &mut role, options)?;
@@ -86,7 +89,13 @@ fn set_options(edit: &mut Edit<'_>, role: &mut Role, options: &RoleOptions) -> R
     role.is_superuser = options.is_superuser.unwrap_or(role.is_superuser);
     role.inherits = options.inherits.unwrap_or(role.inherits);
     role.can_create_roles = options.can_create_roles.unwrap_or(role.can_create_roles);
-    role.can_create_databases = options.can_create_databases.unwrap_or(role.can_create_databases);
+    if let Some(creates) = options.can_create_databases.filter(|it| *it != role.can_create_databases) {
+        if !edit.catalog.roles().get(edit.scope.actor.role).is_some_and(|it| it.is_superuser || it.can_create_databases)
+        {
+            return Err(denied("must have createdb attribute to change it"));
+        }
+        role.can_create_databases = creates;
+    }
     role.can_log_in = options.can_log_in.unwrap_or(role.can_log_in);
     if let Some(bypasses) = options.bypasses_row_security.filter(|it| *it != role.bypasses_row_security) {
         if !edit.catalog.roles().is_superuser(edit.scope.actor.role) {
@@ -160,14 +169,14 @@ pub(super) fn rename(edit: &mut Edit<'_>, name: &str, new_name: &str) -> Result<
         require_superuser(edit, "rename")?;
     }
     check_not_replicating(edit, role.id, "rename")?;
-    require_createrole(edit, "permission denied to rename role")?;
+    require_manager(&edit.catalog, actor.role, role.id, "rename")?;
     let id = role.id;
     edit.catalog.roles_mut().edit(id, |role| role.name = new_name.into());
     Ok(())
 }
 
 pub(super) fn remove(edit: &mut Edit<'_>, names: &[String], if_exists: bool) -> Result<()> {
-    require_createrole(edit, "permission denied to drop role")?;
+    require_createrole(&edit.catalog, edit.scope.actor.role, "drop")?;
     let actor = edit.scope.actor;
     for name in names {
         fiber::charge(ROLE_UNITS);
@@ -191,6 +200,7 @@ pub(super) fn remove(edit: &mut Edit<'_>, names: &[String], if_exists: bool) -> 
             return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
         check_not_replicating(edit, role.id, "drop")?;
+        require_admin_option(&edit.catalog, actor.role, role.id)?;
         owners::check_unused(&edit.catalog, &role)?;
         edit.catalog.roles_mut().remove(role.id);
         edit.catalog.set_comment(crate::catalog::Address::of(role.id.0), None);
@@ -211,61 +221,72 @@ pub(super) fn change_membership(edit: &mut Edit<'_>, change: &MembershipChange) 
         for member in &change.members {
             let member = edit.scope.role(&edit.catalog, member)?;
             check_not_predefined(member)?;
-            let (id, old) = (member.id, member.member_of.iter().find(|it| it.role == role).copied());
-            let mut new = old.unwrap_or(Membership::new(role, grantor, false));
-            let MembershipOptions { admin, inherit, set } = change.options;
-            (new.is_admin, new.inherits) = (admin.unwrap_or(new.is_admin), inherit.or(new.inherits));
-            new.forbids_set = set.map_or(new.forbids_set, |set| !set);
+            let id = member.id;
             match change.is_grant {
-                true => add_member(edit, id, new)?,
-                false => remove_member(edit, id, role, (change.options != MembershipOptions::default()).then_some(new)),
+                true => add_member(edit, id, (role, grantor), change.options)?,
+                false => remove_member(edit, id, (role, grantor), change.options),
             }
         }
     }
     Ok(())
 }
 
-fn add_member(edit: &mut Edit<'_>, member: RoleId, new: Membership) -> Result<()> {
+/// Tells the memberships in `group` that a GRANT or REVOKE of `grantor` concerns.
+fn concerned(edit: &Edit<'_>, (group, grantor): (RoleId, RoleId)) -> impl Fn(&Membership) -> bool + use<> {
+    let is_superuser = edit.catalog.roles().is_superuser(grantor);
+    move |it| it.role == group && (is_superuser || !it.is_of_creator())
+}
+
+fn with_options(old: Membership, MembershipOptions { admin, inherit, set }: MembershipOptions) -> Membership {
+    let forbids_set = set.map_or(old.forbids_set, |set| !set);
+    Membership { is_admin: admin.unwrap_or(old.is_admin), inherits: inherit.or(old.inherits), forbids_set, ..old }
+}
+
+/// `grant` has the group and the grantor.
+fn add_member(edit: &mut Edit<'_>, member: RoleId, grant: (RoleId, RoleId), options: MembershipOptions) -> Result<()> {
     fiber::charge(ROLE_UNITS);
     let roles = edit.catalog.roles();
-    let (group, joining) = roles.get(new.role).zip(roles.get(member)).ok_or_else(lost_role)?;
+    let (group, joining) = roles.get(grant.0).zip(roles.get(member)).ok_or_else(lost_role)?;
     check_not_predefined(joining)?;
     if group.is_predefined() && !RoleId::GRANTABLE.contains(&group.id) {
         let names = RoleId::GRANTABLE.map(|id| name_of(&edit.catalog, id)).join(", ");
         let hint = format!("These predefined roles take members: {names}.");
         return Err(Error::unsupported(format_args!("membership in {}", group.name)).with_hint(hint));
     }
-    if roles.memberships(new.role).contains(&member) {
+    if roles.memberships(group.id).contains(&member) {
         let message = format!("role \"{}\" is a member of role \"{}\"", group.name, joining.name);
         return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message));
     }
-    if joining.member_of.contains(&new) {
+    let (is_concerned, mut all) = (concerned(edit, grant), joining.member_of.clone());
+    if !all.iter().any(&is_concerned) {
+        // A creator's are as many as the roles at most.
+        if all.iter().filter(|it| !it.is_of_creator()).count() >= MEMBERSHIPS_MAX {
+            return Err(too_many("direct memberships of one role", MEMBERSHIPS_MAX));
+        }
+        all.push(Membership::new(grant.0, grant.1, false));
+    }
+    all.iter_mut().filter(|it| is_concerned(it)).for_each(|it| *it = with_options(*it, options));
+    if all == joining.member_of {
         let message = format!("role \"{}\" is already a member of role \"{}\"", joining.name, group.name);
         edit.notice(message);
         return Ok(());
     }
-    if joining.member_of.len() >= MEMBERSHIPS_MAX {
-        return Err(too_many("direct memberships of one role", MEMBERSHIPS_MAX));
-    }
-    edit.catalog.roles_mut().edit(member, |role| {
-        role.member_of.retain(|old| old.role != new.role);
-        role.member_of.push(new);
-    });
+    edit.catalog.roles_mut().edit(member, |role| role.member_of = all);
     Ok(())
 }
 
-/// `kept` is what remains if only an option is revoked.
-fn remove_member(edit: &mut Edit<'_>, member: RoleId, group: RoleId, kept: Option<Membership>) {
+/// With `options`, only those are revoked.
+fn remove_member(edit: &mut Edit<'_>, member: RoleId, grant: (RoleId, RoleId), options: MembershipOptions) {
     fiber::charge(ROLE_UNITS);
-    let found = edit.catalog.roles().get(member).and_then(|role| role.member_of.iter().position(|it| it.role == group));
-    let Some(at) = found else {
-        let [member, group] = [member, group].map(|id| name_of(&edit.catalog, id));
+    let is_concerned = concerned(edit, grant);
+    if !edit.catalog.roles().get(member).is_some_and(|role| role.member_of.iter().any(&is_concerned)) {
+        let [member, group] = [member, grant.0].map(|id| name_of(&edit.catalog, id));
         let message = format!("role \"{member}\" is not a member of role \"{group}\"");
         return edit.warnings.push(Error::new(SqlState::WARNING, message));
-    };
-    edit.catalog.roles_mut().edit(member, |role| match kept {
-        Some(kept) => role.member_of[at] = kept,
-        None => _ = role.member_of.remove(at),
+    }
+    edit.catalog.roles_mut().edit(member, |role| {
+        role.member_of.retain(|it| !is_concerned(it) || options != MembershipOptions::default());
+        role.member_of.iter_mut().filter(|it| is_concerned(it)).for_each(|it| *it = with_options(*it, options));
     });
 }
 
@@ -277,10 +298,23 @@ fn require_admin(edit: &Edit<'_>, group: RoleId) -> Result<()> {
     }
     // A member could SET ROLE to any of them.
     roles.memberships(group).into_iter().try_for_each(|role| check_not_replicating(edit, role, "change members of"))?;
-    if roles.is_admin_of(actor, group) {
+    require_admin_option(&edit.catalog, actor, group)
+}
+
+/// Only a superuser has the option for a superuser.
+fn require_admin_option(catalog: &Catalog, actor: RoleId, role: RoleId) -> Result<()> {
+    let roles = catalog.roles();
+    if roles.is_superuser(actor) || !roles.is_superuser(role) && roles.is_admin_of(actor, role) {
         return Ok(());
     }
-    require_createrole(edit, &format!("must have admin option on role \"{}\"", name_of(&edit.catalog, group)))
+    Err(denied(format!("must have admin option on role \"{}\"", name_of(catalog, role)))
+        .with_hint("Ask an administrator to grant the role WITH ADMIN OPTION."))
+}
+
+/// Fails unless the actor may change a role. CREATEROLE alone would let it take over every role, and so read all data.
+pub(in crate::sql) fn require_manager(catalog: &Catalog, actor: RoleId, role: RoleId, verb: &str) -> Result<()> {
+    require_createrole(catalog, actor, verb)?;
+    require_admin_option(catalog, actor, role)
 }
 
 fn require_superuser(edit: &Edit<'_>, verb: &str) -> Result<()> {
@@ -299,10 +333,11 @@ fn check_not_replicating(edit: &Edit<'_>, role: RoleId, verb: &str) -> Result<()
     }
 }
 
-fn require_createrole(edit: &Edit<'_>, message: &str) -> Result<()> {
-    match edit.catalog.roles().get(edit.scope.actor.role) {
+fn require_createrole(catalog: &Catalog, actor: RoleId, verb: &str) -> Result<()> {
+    match catalog.roles().get(actor) {
         Some(actor) if actor.is_superuser || actor.can_create_roles => Ok(()),
-        _ => Err(denied(message).with_hint("Ask an administrator, or a role with CREATEROLE.")),
+        _ => Err(denied(format!("permission denied to {verb} role"))
+            .with_hint("Ask an administrator, or a role with CREATEROLE.")),
     }
 }
 

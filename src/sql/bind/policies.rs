@@ -137,7 +137,7 @@ pub(super) fn restrict_change(
 ) -> Result<Option<Arc<PolicyChecks>>> {
     use PolicyCommand::{Delete, Insert, Select, Update};
     let Some(secured) = &target.secured else { return Ok(None) };
-    let reads = target.is_read.get() || matches!(source, ChangeSource::Merge(_));
+    let reads = target.is_read.get();
     let with_select = |own: (PolicyCommand, Side), reads: bool| {
         Vec::from_iter([own].into_iter().chain(reads.then_some((Select, Side::Using))))
     };
@@ -166,7 +166,7 @@ pub(super) fn restrict_change(
             if updates {
                 checks.before_update = Some(secured.check(binder, &[(Update, Side::Using)], existing)?);
             }
-            (Some(Select), updates)
+            (reads.then_some(Select), updates)
         }
     };
     if updates {

@@ -6,6 +6,7 @@ use crate::{
     catalog::dump_tools::unmarked_comment,
     error::{Error, Result},
     sql::{
+        access::require_manager,
         routines::sequence,
         syntax::{objects::Comment, sequence::SequenceClauses, target::Kind},
     },
@@ -36,7 +37,7 @@ impl CatalogEdit for Comment {
         }
         let address = edit.finder().find(&self.target)?;
         match self.target.kind {
-            Kind::Role => require_role_manager(edit, RoleId(address.oid))?,
+            Kind::Role => require_manager(&edit.catalog, edit.role(), RoleId(address.oid), "comment on")?,
             _ => edit.require_owner(edit.finder().owning_object(address.oid)?)?,
         }
         if unmarked.is_some() {
@@ -44,14 +45,5 @@ impl CatalogEdit for Comment {
         }
         edit.catalog.set_comment(address, text.filter(|text| !text.is_empty()).map(str::to_owned));
         Ok(())
-    }
-}
-
-fn require_role_manager(edit: &Editor<'_>, role: RoleId) -> Result<()> {
-    let roles = edit.catalog.roles();
-    match roles.get(edit.role()) {
-        Some(actor) if actor.is_superuser || actor.can_create_roles && !roles.is_superuser(role) => Ok(()),
-        _ => Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, "permission denied to comment on role")
-            .with_hint("Ask an administrator, or a role with CREATEROLE.")),
     }
 }

@@ -73,15 +73,16 @@ impl AlterSettings {
             };
         };
         let role = edit.session().scope().role(catalog, name)?;
-        let can_create_roles = catalog.roles().get(own).is_some_and(|own| own.can_create_roles);
         match role {
             _ if role.is_predefined() => {
                 Err(Error::new(SqlState::RESERVED_NAME, format!("role name \"{}\" is reserved", role.name)))
             }
             _ if role.is_superuser && !is_superuser => denied("must be superuser to alter superusers"),
             _ if role.can_replicate && !is_superuser => denied("must be superuser to alter replication roles"),
-            _ if !is_superuser && !can_create_roles && role.id != own => denied("permission denied"),
-            _ => Ok((Some(role.id), database)),
+            _ if role.id == own => Ok((Some(own), database)),
+            _ => {
+                crate::sql::access::require_manager(catalog, own, role.id, "alter").map(|()| (Some(role.id), database))
+            }
         }
     }
 }

@@ -60,6 +60,18 @@ impl BuiltIn {
 
 /// What a built-in function with this oid takes, as `pg_get_function_arguments` shows it.
 pub fn arguments(oid: u32) -> Option<String> {
+    listed_arguments(oid, slot_name)
+}
+
+/// The same with the schema of an extension's type, where the session needs that to find it.
+pub fn arguments_for(viewer: &Viewer<'_>, oid: u32) -> Option<String> {
+    listed_arguments(oid, |slot| match slot {
+        Slot::Exact(data_type) if data_type.kind.is_citext() => viewer.type_name(data_type.into()),
+        _ => slot_name(slot),
+    })
+}
+
+fn listed_arguments(oid: u32, slot_name: impl Fn(Slot) -> String) -> Option<String> {
     let Definition { signature, columns, .. } = find(oid)?.definition;
     let inputs = signature.arguments.iter().enumerate().map(|(place, &slot)| {
         let prefix = if signature.variadic && place + 1 == signature.arguments.len() { "VARIADIC " } else { "" };

@@ -126,7 +126,7 @@ pub fn database(dump: &mut Dump<'_>) {
     }
     for function in built_in() {
         let Some(object) = function.secured(viewer) else { continue };
-        let arguments = functions::arguments(function.oid).unwrap_or_default();
+        let arguments = functions::arguments_for(viewer, function.oid).unwrap_or_default();
         privileges(dump, object, &format!("FUNCTION {}({arguments})", quote(function.name())));
     }
     for creator in catalog.roles().iter() {

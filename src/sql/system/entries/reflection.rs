@@ -265,7 +265,7 @@ fn function_definition(call: &Call<'_>, values: &[Value]) -> Result<Value> {
 fn function_arguments(call: &Call<'_>, values: &[Value], with_defaults: bool) -> Result<Value> {
     let viewer = viewer(call);
     let own = routine(&viewer, values).map(|routine| routines::arguments(&viewer, routine, with_defaults));
-    printed(own.or_else(|| functions::arguments(oid(values))).map(Ok))
+    printed(own.or_else(|| functions::arguments_for(&viewer, oid(values))).map(Ok))
 }
 
 /// Parameters are counted from 1, with the outputs.
