@@ -152,9 +152,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         };
         let mut ended = pin!(or(async { Failure::Fatal(watcher.terminated().await) }, too_long));
         while self.connection.input.is_empty() {
-            if inbox.has_overflowed() {
-                return Err(Failure::Fatal(missed_notifications()));
-            }
+            inbox.check().map_err(Failure::Fatal)?;
             self.put_notifications(inbox).await?;
             self.connection.flush().await?;
             let arrived = async {
@@ -357,12 +355,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             self.connection.output.notice(&notice);
         }
     }
-}
-
-fn missed_notifications() -> Error {
-    let message = "terminating connection because it has not taken its notifications";
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-        .with_hint("Read from a listening connection, and keep its transactions short.")
 }
 
 /// An error of ending a batch that failed already has nothing new to say; the end of the connection has.

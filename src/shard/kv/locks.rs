@@ -34,14 +34,14 @@ impl Drop for Link {
     }
 }
 
-/// The cores of all nodes that seem to be up.
-pub(super) fn reachable_seats(router: &Router) -> Vec<Seat> {
+/// The cores of all nodes.
+pub(super) fn all_seats(router: &Router) -> Vec<Seat> {
     let own = router.cores().map(|core| Seat { node: router.node(), core });
     let topology = router.topology();
     let members = topology.members.iter().filter(|(node, _)| router.has_other_nodes() && **node != router.node());
     let others =
         members.flat_map(|(&node, member)| (0..member.cores).map(move |core| Seat { node, core: ShardId(core) }));
-    own.chain(others.filter(|seat| router.is_reachable(*seat))).collect()
+    own.chain(others).collect()
 }
 
 impl Kv {
@@ -91,7 +91,11 @@ impl Kv {
     async fn lock_reports(&self) -> (Vec<calls::LockReport>, BTreeMap<TransactionId, SessionId>) {
         let ask = |seat: Seat| Box::pin(async move { (seat, self.router().call_seat(seat, calls::ListLocks).await) });
         let (mut reports, mut sessions) = (Vec::new(), BTreeMap::new());
-        for (seat, report) in join_all(reachable_seats(self.router()).into_iter().map(ask).collect()).await {
+        for (seat, report) in join_all(
+            all_seats(self.router()).into_iter().filter(|seat| self.router().is_reachable(*seat)).map(ask).collect(),
+        )
+        .await
+        {
             match report {
                 Ok(report) => {
                     sessions.extend(report.sessions.iter().map(|&(id, process)| (id, (seat.node, process))));

@@ -2,23 +2,115 @@
 //!
 //! Nothing is stored. The sender waits until every core that it can reach has queued them, so those of one session, and those of
 //! transactions that commit one after the other, arrive in order.
+//!
+//! A listener that may have missed one is disconnected. The sender tells the cores that it has not reached, as soon as it can.
+//! A sender that has died cannot, so a core with listeners watches the other nodes.
 
-use super::{Kv, locks::reachable_seats};
+use super::{Kv, locks::all_seats};
 use crate::{
-    base::{ids::Seat, join::join_all},
+    base::{
+        ids::{NodeId, Seat, ShardId},
+        join::join_all,
+    },
+    env::TaskClass,
     rpc::calls::{self, Notification},
 };
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// After so much silence a node counts as dead. One that is back sooner tells of its gaps itself.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// What one core knows of lost notifications.
+#[derive(Default)]
+pub(super) struct Gaps {
+    /// The cores that have missed some of this one's, and have not been told.
+    untold: RefCell<BTreeSet<Seat>>,
+    /// The other nodes, while this core has listeners. A node that is missing here is not known to be alive.
+    senders: RefCell<BTreeMap<NodeId, Sender>>,
+    is_watching: Cell<bool>,
+    has_seen_restart: Cell<bool>,
+}
+
+struct Sender {
+    heard: Duration,
+    /// The core that has answered last, and what it drew when it started.
+    boot: Option<(ShardId, u64)>,
+}
 
 impl Kv {
     /// Sends some notifications of a transaction that has committed. `unconfirmed` collects the cores that did not confirm them,
     /// which get no further ones: each call would wait for them again.
     pub async fn notify(&self, notifications: &[Notification], unconfirmed: &mut Vec<Seat>) {
-        let mut seats = reachable_seats(self.router());
-        seats.retain(|seat| !unconfirmed.contains(seat));
+        let is_asked = |seat: &Seat| self.router().is_reachable(*seat) && !unconfirmed.contains(seat);
+        let (seats, left_out): (Vec<Seat>, Vec<Seat>) = all_seats(self.router()).into_iter().partition(is_asked);
         let send = |seat: Seat| {
             Box::pin(self.router().call_seat(seat, calls::Notify { notifications: notifications.to_vec() }))
         };
         let replies = join_all(seats.iter().copied().map(send).collect()).await;
         unconfirmed.extend(seats.into_iter().zip(replies).filter(|(_, reply)| reply.is_err()).map(|(seat, _)| seat));
+        self.0.notification_gaps.untold.borrow_mut().extend(left_out.iter().chain(unconfirmed.iter()));
+    }
+
+    /// A transaction may have committed, and its notifications are not sent.
+    pub fn lose_notifications(&self) {
+        self.0.notification_gaps.untold.borrow_mut().extend(all_seats(self.router()));
+    }
+
+    /// Tells the cores that have missed notifications and can be reached again. Called periodically.
+    pub fn report_missed_notifications(&self) {
+        let (router, untold) = (self.router(), self.0.notification_gaps.untold.take());
+        if untold.is_empty() {
+            return;
+        }
+        for seat in all_seats(router).into_iter().filter(|seat| untold.contains(seat)) {
+            let kv = self.clone();
+            let tell = async move {
+                let call = calls::Notify { notifications: Vec::new() };
+                if !kv.router().is_reachable(seat) || kv.router().call_seat(seat, call).await.is_err() {
+                    kv.0.notification_gaps.untold.borrow_mut().insert(seat);
+                }
+            };
+            router.env().spawn(TaskClass::Background, tell).detach();
+        }
+    }
+
+    /// Whether another node has died or restarted since the last call, possibly between a commit and its notifications. Called
+    /// periodically.
+    pub fn has_lost_sender(&self, has_listeners: bool) -> bool {
+        let (router, gaps) = (self.router(), &self.0.notification_gaps);
+        let (was_watching, has_restarted) = (gaps.is_watching.replace(has_listeners), gaps.has_seen_restart.take());
+        let Some(network) = router.network().filter(|_| has_listeners) else { return false };
+        let (now, topology) = (router.env().now(), router.topology());
+        let others = || topology.members.keys().copied().filter(|node| *node != router.node());
+        if !was_watching {
+            let alive = others().filter(|node| !network.misses(*node));
+            gaps.senders.replace(alive.map(|node| (node, Sender { heard: now, boot: None })).collect());
+        }
+        for node in others() {
+            router.env().spawn(TaskClass::Replication, self.clone().ask_sender(node)).detach();
+        }
+        let is_dead = |_: &NodeId, sender: &mut Sender| now.saturating_sub(sender.heard) > SILENCE_MAX;
+        let dead = gaps.senders.borrow_mut().extract_if(.., is_dead).count();
+        dead > 0 || has_restarted && was_watching
+    }
+
+    async fn ask_sender(self, node: NodeId) {
+        let (router, gaps) = (self.router(), &self.0.notification_gaps);
+        let Some(network) = router.network() else { return };
+        let core = network.links(node).first().map_or(ShardId(0), |link| link.core);
+        // A refusal is a reply too.
+        if router.call_urgent(Seat { node, core }, calls::Ping { topology: u64::MAX }).await.is_err() {
+            return;
+        }
+        let peer = network.links(node).into_iter().find(|link| link.core == core).and_then(|link| link.peer);
+        let boot = peer.map(|peer| (core, peer.boot));
+        let last = gaps.senders.borrow_mut().insert(node, Sender { heard: router.env().now(), boot });
+        if last.and_then(|last| last.boot).zip(boot).is_some_and(|(old, new)| old.0 == new.0 && old.1 != new.1) {
+            gaps.has_seen_restart.set(true);
+        }
     }
 }

@@ -386,7 +386,7 @@ family! {
     236 AnnounceStop { node: NodeId } -> (), idempotent;
     /// The locks on the tablets that the core leads, and the sessions of its transactions.
     55 ListLocks -> LockReport, idempotent;
-    /// Queues notifications for the core's listening sessions.
+    /// Queues notifications for the core's listening sessions. An empty list says that the core has missed some.
     56 Notify { notifications: Vec<Notification> } -> (), once;
     /// The core's sessions, or its statistics of statements, tables and databases.
     57 GetActivity { request: Proto<ActivityRequest> } -> Proto<ActivityReport>, idempotent;

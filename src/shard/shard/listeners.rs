@@ -1,11 +1,12 @@
 //! The sessions of one core that LISTEN, and the notifications that wait for them.
 //!
 //! Their queues share one bound. A listener that is behind but reads slows the sender down. Beyond the bound, the listener with the
-//! longest queue loses it and is disconnected.
+//! longest queue loses it and is disconnected. So are all listeners if a notification may have been lost (`kv/notifications.rs`).
 
 use crate::{
-    base::ids::DatabaseId,
+    base::{ids::DatabaseId, sqlstate::SqlState},
     env::{Env, signal::Signal},
+    error::{Error, Result},
     rpc::calls::Notification,
     sql::execute::memory::{Budget, Held},
 };
@@ -31,13 +32,20 @@ struct SharedNotification {
     _memory: [Held; 2],
 }
 
+/// Why a session has not got all its notifications.
+#[derive(Clone, Copy)]
+enum Loss {
+    Overflow,
+    Failure,
+}
+
 /// The notifications that wait for one session.
 pub struct Inbox {
     queue: RefCell<VecDeque<Rc<SharedNotification>>>,
     /// The memory of `queue` itself.
     entries: RefCell<Held>,
     bytes: Cell<usize>,
-    has_overflowed: Cell<bool>,
+    loss: Cell<Option<Loss>>,
     /// The session has taken nothing since a sender last began to wait for it, so no sender waits again.
     is_stalled: Cell<bool>,
     arrived: Signal,
@@ -46,7 +54,7 @@ pub struct Inbox {
 
 impl Inbox {
     fn push(&self, shared: &Rc<SharedNotification>) {
-        if !self.has_overflowed() {
+        if self.loss.get().is_none() {
             self.bytes.update(|bytes| bytes + shared.notification.bytes());
             self.queue.borrow_mut().push_back(shared.clone());
             self.entries.borrow_mut().change(self.waiting() * ENTRY_BYTES);
@@ -72,8 +80,8 @@ impl Inbox {
         send(&shared.notification);
     }
 
-    fn overflow(&self) {
-        self.has_overflowed.set(true);
+    fn close(&self, loss: Loss) {
+        self.loss.set(Some(loss));
         self.queue.take();
         self.bytes.set(0);
         self.entries.borrow_mut().change(0);
@@ -81,14 +89,27 @@ impl Inbox {
         self.taken.set();
     }
 
-    /// Whether notifications were dropped because the session did not take them.
-    pub fn has_overflowed(&self) -> bool {
-        self.has_overflowed.get()
+    /// Fails if the session may have missed notifications. It must end then, which is how a client of PostgreSQL learns of that.
+    pub fn check(&self) -> Result<()> {
+        let (state, cause, hint) = match self.loss.get() {
+            None => return Ok(()),
+            Some(Loss::Overflow) => (
+                SqlState::PROGRAM_LIMIT_EXCEEDED,
+                "it has not taken its notifications",
+                "Read from a listening connection, and keep its transactions short.",
+            ),
+            Some(Loss::Failure) => (
+                SqlState::ADMIN_SHUTDOWN,
+                "it may have missed notifications when a node failed",
+                "Connect and LISTEN again, and then read what the notifications stand for.",
+            ),
+        };
+        Err(Error::new(state, format!("terminating connection because {cause}")).with_hint(hint))
     }
 
-    /// Resolves when it has a notification, or has overflowed.
+    /// Resolves when it has a notification, or has lost some.
     pub async fn wait(&self) {
-        while self.waiting() == 0 && !self.has_overflowed() {
+        while self.waiting() == 0 && self.loss.get().is_none() {
             self.arrived.wait().await;
         }
     }
@@ -119,7 +140,7 @@ impl Listeners {
             queue: RefCell::default(),
             entries: RefCell::new(self.queued.hold(0)),
             bytes: Cell::new(0),
-            has_overflowed: Cell::new(false),
+            loss: Cell::new(None),
             is_stalled: Cell::new(false),
             arrived: Signal::new(),
             taken: Signal::new(),
@@ -138,8 +159,20 @@ impl Listeners {
         self.subscriptions.borrow_mut().remove(subscription);
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.subscriptions.borrow().is_empty()
+    }
+
+    /// Ends all sessions that listen, because a notification may have been lost.
+    pub fn disconnect_all(&self) {
+        self.subscriptions.borrow().values().for_each(|inbox| inbox.close(Loss::Failure));
+    }
+
     /// Handles [`Notify`](crate::rpc::calls::Notify).
     pub async fn deliver(&self, notifications: Vec<Notification>, budget: &Budget, env: &Env) {
+        if notifications.is_empty() {
+            self.disconnect_all();
+        }
         let backlog_max = budget.limit() / BACKLOG_PART;
         let mut behind: Vec<Rc<Inbox>> = Vec::new();
         for notification in notifications {
@@ -174,7 +207,7 @@ impl Listeners {
         while self.queued.used() > bytes_max {
             let longest = self.inboxes.borrow().iter().filter_map(Weak::upgrade).max_by_key(|inbox| inbox.bytes.get());
             let Some(longest) = longest.filter(|inbox| inbox.waiting() > 0) else { return };
-            longest.overflow();
+            longest.close(Loss::Overflow);
         }
     }
 }

@@ -231,6 +231,10 @@ impl Shard {
         loop {
             self.env().sleep(TICK).await;
             self.fragments().tick();
+            self.kv().report_missed_notifications();
+            if self.kv().has_lost_sender(!self.listeners().is_empty()) {
+                self.listeners().disconnect_all();
+            }
             crate::kv::slots::keeper::start_if_needed(self.kv(), self.tasks());
             upkeep.tick(self.tablets()).await.iter().for_each(|transactions| self.kv().clean_up(transactions));
         }

@@ -115,6 +115,8 @@ mod multi_rule_tests;
 mod multi_tests;
 #[cfg(test)]
 mod new_row_tests;
+#[cfg(test)]
+mod notification_tests;
 mod outage;
 #[cfg(test)]
 mod outage_tests;

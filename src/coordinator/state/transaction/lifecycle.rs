@@ -245,6 +245,9 @@ impl Connection {
             _ => error,
         });
         self.note_commit(&committed);
+        if committed.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
+            self.listening.abandon(&actions);
+        }
         if committed.is_ok()
             && let Some(warning) = self.listening.commit(actions).await
         {

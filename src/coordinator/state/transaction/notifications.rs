@@ -143,9 +143,19 @@ impl Listening {
         let problem = match boxed(self.send(&mut log.notifications)).await {
             Ok(true) => return None,
             Ok(false) => "a node has not confirmed its notifications".to_owned(),
-            Err(error) => format!("not all of its notifications were sent: {}", error.message()),
+            Err(error) => {
+                self.shard.kv().lose_notifications();
+                format!("not all of its notifications were sent: {}", error.message())
+            }
         };
         Some(Error::new(SqlState::WARNING, format!("the transaction has committed, but {problem}")))
+    }
+
+    /// Drops the actions of a transaction whose outcome is unknown.
+    pub fn abandon(&self, pending: &PendingActions) {
+        if pending.0.as_ref().is_some_and(|log| !log.hashes.is_empty()) {
+            self.shard.kv().lose_notifications();
+        }
     }
 
     /// Returns whether every core has confirmed all of them.
