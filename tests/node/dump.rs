@@ -212,23 +212,26 @@ fn psql_and_the_shell_restore_awkward_names_and_types() {
         CREATE FUNCTION plain() RETURNS int BEGIN ATOMIC SELECT 1; SELECT 2; END;
         CREATE FUNCTION chosen() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN plain() + 1 END; END;
         CREATE TABLE bits AS SELECT B'101' AS b, ARRAY[B'11'] AS a; CREATE INDEX by_bits ON bits (b);
+        CREATE EXTENSION citext; REVOKE ALL ON ALL FUNCTIONS IN SCHEMA public FROM PUBLIC;
         CREATE TYPE link AS (target regclass);
-        CREATE TABLE objects (c regclass, t regtype[], p regprocedure, l link);
+        CREATE TABLE objects (c regclass, t regtype[], p regprocedure);
         INSERT INTO objects VALUES ('by_bits', '{link,NULL}', 'plain()');
         CREATE TABLE excluded (id int PRIMARY KEY, f float8) WITH (replication = 'multi', conflict = 'vector', partitions = 1);
         INSERT INTO excluded VALUES (1, 1); SELECT set_config('test.context', _context, false) FROM excluded;
         UPDATE excluded SET f = '-0', _context = current_setting('test.context');
         UPDATE excluded SET f = 0, _context = current_setting('test.context')"#;
     done(psql(&node, schema));
-    let dumped = dump(&node, &[]);
-    assert!(dumped.err.contains("objects.l may hold oids") && !dumped.err.contains("objects.c"), "{}", dumped.err);
-    let script = done(dumped);
+    done(psql(&node, "ALTER TABLE objects ADD l link[]"));
+    let refused = dump(&node, &[]).err;
+    assert!(refused.contains("composite column \"l\""), "its oids would name other objects: {refused}");
+    done(psql(&node, "ALTER TABLE objects DROP l"));
+    let script = done(dump(&node, &[]));
     done(psql(&node, &format!("\\connect one\n{script}")));
     done(distdb(&["sql", &url(&node), "--database", "two"], script.as_bytes()));
     for database in ["one", "two"] {
         let query =
             format!("\\connect {database}\nSELECT begin(), chosen(), *, _siblings FROM bits, objects, excluded");
-        assert_eq!(done(psql(&node, &query)), "1|3|101|{11}|by_bits|{link,NULL}|plain()||1|0|2\n");
+        assert_eq!(done(psql(&node, &query)), "1|3|101|{11}|by_bits|{link,NULL}|plain()|1|0|2\n");
     }
 }
 

@@ -166,6 +166,12 @@ impl Catalog {
         found
     }
 
+    /// Whether a type has composite values with a field of a type such as `regclass`, which are stored and written as oids.
+    pub fn has_object_names_in_rows(&self, data_type: DataType) -> bool {
+        let mut rows = self.types_within(data_type.into()).into_iter().filter_map(|oid| self.composite_fields(oid));
+        rows.any(|fields| fields.iter().any(|field| !field.dropped && field.data_type.kind.is_object_name()))
+    }
+
     /// Whether rows and arrays nest so deeply in a type that no other type may contain it.
     pub fn is_too_deep(&self, declared: DeclaredType) -> bool {
         let mut level: BTreeSet<u32> = declared.dependency().into_iter().collect();

@@ -345,8 +345,13 @@ async fn start_copy_out(
 ) -> Result<CopyStream> {
     let (names, mut types): (Vec<String>, Vec<DataType>) = columns.into_iter().unzip();
     let mut objects = Vec::new();
-    for (place, data_type) in types.iter_mut().enumerate() {
-        if data_type.kind.is_object_name() && options.format != CopyFormat::Binary {
+    for (place, data_type) in types.iter_mut().enumerate().filter(|_| options.format != CopyFormat::Binary) {
+        // They would be written as oids, which name other objects wherever the data is loaded.
+        if context.session.catalog.has_object_names_in_rows(*data_type) {
+            let what = format!("COPY of the composite column \"{}\", which has a type such as regclass,", names[place]);
+            return Err(Error::unsupported(what).with_hint("Store the names as text, or copy its fields as columns."));
+        }
+        if data_type.kind.is_object_name() {
             objects.push((place, std::mem::replace(data_type, DataType::of(TypeKind::Text))));
         }
     }

@@ -185,6 +185,10 @@ impl Execution<'_> {
         (new.work_memory_bytes, new.temporary_bytes_max) = (memory.work, memory.temporary);
         if let Some(change) = self.connection.catalog_change() {
             new.new_keyspaces = change.current.keyspaces_since(&change.base);
+        } else if let Some(open) =
+            transaction.filter(|open| open.explicit && views::shows_catalog_of_snapshot(self.connection))
+        {
+            new.shown_catalog = open.made.before(&new.session.catalog).filter(|_| open.kv.snapshot().is_some());
         }
         self.state.context = Some(context.clone());
         context
@@ -333,6 +337,7 @@ impl Execution<'_> {
         let catalog = self.connection.catalog();
         let place = Place::of(self.connection, &catalog);
         let mut query = Query::new(node, context.clone(), view, snapshot, place, clock)?;
+        views::keep_snapshot(self.connection, query.executor.sources());
         for gather in query.gathers() {
             if let (Targets::PartitionOf(key), Some(table)) = (&gather.targets, table_of(&gather.input))
                 && let Some((_, row_key)) = point::locate(table, key, &catalog, &context)?

@@ -154,6 +154,8 @@ pub struct Context {
     pub temporary_bytes_max: u64,
     /// Keyspaces that the statement's transaction has created: no other core's catalog has them yet.
     pub new_keyspaces: Vec<Arc<Keyspace>>,
+    /// The catalog that the system relations show, if that is an older one than the session's.
+    pub shown_catalog: Option<Arc<Catalog>>,
     /// What evaluation leaves behind. A new one for each statement.
     pub effects: Arc<Effects>,
 }
@@ -198,6 +200,7 @@ impl Context {
             has_fixed_settings: false,
             parameters: Vec::new(),
             new_keyspaces: Vec::new(),
+            shown_catalog: None,
             subplans: Vec::new(),
             subplan_errors: Vec::new(),
             spilled_rows: Vec::new(),
@@ -235,6 +238,7 @@ impl Context {
             && self.spilled_rows.is_empty()
             && self.correlated.is_none()
             && self.new_keyspaces.is_empty()
+            && self.shown_catalog.is_none()
     }
 
     /// The result of a subquery that runs when it is needed, if it has run.

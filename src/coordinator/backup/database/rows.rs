@@ -7,7 +7,7 @@ use crate::{
         key, merge,
         modes::Conflict,
         row::{self, RowReader},
-        types::{DataType, TypeCatalog, TypeKind, user_array_oid, user_element_oid},
+        types::{DataType, TypeKind, user_array_oid, user_element_oid},
         value::Value,
     },
     catalog::{Catalog, Index, Table},
@@ -37,11 +37,7 @@ fn refused(what: &str) -> Error {
 impl<'b> OidTranslation<'b> {
     /// `oids` has the new ones by the old ones.
     pub fn new(backup: &'b Catalog, oids: BTreeMap<u32, u32>) -> OidTranslation<'b> {
-        let has_names = |oid: &u32| {
-            let within = backup.types_within(DataType::of(TypeKind::Composite(*oid)).into());
-            let mut rows = within.into_iter().filter_map(|oid| backup.composite_fields(oid));
-            rows.any(|fields| fields.iter().any(|field| !field.dropped && field.data_type.kind.is_object_name()))
-        };
+        let has_names = |oid: &u32| backup.has_object_names_in_rows(DataType::of(TypeKind::Composite(*oid)));
         let (row_types, new_oids) =
             (oids.keys().copied().filter(has_names).collect(), oids.values().copied().collect());
         OidTranslation { backup, oids, new_oids, row_types }

@@ -16,7 +16,7 @@ use crate::{
     },
     catalog::{Catalog, Engine, Keyspace, ReplicationMode, Schema, Table},
     coordinator::state::{
-        connection::UNIX_TO_2000_MICROS,
+        connection::{Connection, UNIX_TO_2000_MICROS},
         shared::Core,
         status::{
             index_conversions::{self, ConversionStatus},
@@ -25,9 +25,10 @@ use crate::{
         },
     },
     error::{Error, Result},
+    kv::Level,
     sql::{
-        execute::memory::Held,
-        expr::Context,
+        execute::{Source, memory::Held},
+        expr::{Context, SessionFacts},
         plan::Node,
         system::{self, lookup::Lookups},
     },
@@ -47,6 +48,29 @@ const LAG_MAX: u64 = 1000;
 const ROW_BYTES: usize = 512;
 
 pub type Row = Vec<Value>;
+
+/// Whether the system catalogs are part of the transaction's snapshot, as a dump needs them. A transaction that may write sees the
+/// definitions that its statements are planned with, and so does one whose session has objects of its own.
+pub fn shows_catalog_of_snapshot(connection: &Connection) -> bool {
+    let settings = &connection.settings;
+    settings.is_read_only() && settings.level() != Level::ReadCommitted && !connection.temporary.has_catalog()
+}
+
+/// Once a query reads the catalog of the snapshot, that must not move: later rows might not fit the definitions.
+#[inline]
+pub fn keep_snapshot(connection: &mut Connection, sources: &[Source]) {
+    if sources.iter().any(|it| matches!(it, Source::Virtual { .. })) && shows_catalog_of_snapshot(connection) {
+        connection.transaction.iter_mut().for_each(|open| open.kv.reads_mut().pin());
+    }
+}
+
+/// The context in which the rows that describe the catalog are made.
+fn describing(context: &Arc<Context>) -> Arc<Context> {
+    let Some(catalog) = context.shown_catalog.clone() else { return context.clone() };
+    let mut session = SessionFacts::clone(&context.session);
+    (session.style.types, session.catalog) = (catalog.types().within(session.database_id), catalog);
+    Arc::new(Context { session: Arc::new(session), ..Context::clone(context) })
+}
 
 /// A scan of a system relation. Its rows are made, or collected from the cluster, when the first are needed.
 pub struct ViewScan {
@@ -102,7 +126,7 @@ impl ViewScan {
     async fn looked_up(&self, core: &Core) -> Result<Option<Vec<Batch>>> {
         let Some(lookups) = &self.lookups else { return Ok(None) };
         if lookups.found.borrow().is_none() {
-            let found = core.shard.env().run_preemptible(|| lookups.planned.run(&self.context)).await?;
+            let found = core.shard.env().run_preemptible(|| lookups.planned.run(&describing(&self.context))).await?;
             lookups.found.replace(Some(found));
         }
         Ok(lookups.found.borrow_mut().as_mut().and_then(|found| found.remove(&self.number)))
@@ -113,7 +137,8 @@ impl ViewScan {
             return Ok(batches);
         }
         let (relation, session) = (system::find(&self.relation)?, &self.context.session);
-        let cached = core.system_rows.borrow().get(session, relation, &self.columns);
+        let described = describing(&self.context);
+        let cached = core.system_rows.borrow().get(&described.session, relation, &self.columns);
         // The values of sequences change without a change of the catalog.
         if let Some(batches) = cached.filter(|_| relation.name != "pg_sequences") {
             return Ok(batches);
@@ -126,12 +151,12 @@ impl ViewScan {
             statistics_views::rows(core, relation, &self.columns, &self.context).await?
         };
         let is_live = live.is_some();
-        let make = || relation.batches(live.unwrap_or_else(|| relation.rows(&self.context)));
+        let make = || relation.batches(live.unwrap_or_else(|| relation.rows(&described)));
         let whole = core.shard.env().run_preemptible(make).await?;
         if is_live {
             return Ok(system::projected(&whole, &self.columns));
         }
-        Ok(core.system_rows.borrow_mut().insert(session, relation, whole, &self.columns))
+        Ok(core.system_rows.borrow_mut().insert(&described.session, relation, whole, &self.columns))
     }
 }
 

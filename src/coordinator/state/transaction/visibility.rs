@@ -41,6 +41,11 @@ impl Made {
         self.0.as_ref().is_some_and(|catalog| catalog.version() == version)
     }
 
+    /// The catalog, if it is older than another one.
+    pub fn before(&self, other: &Catalog) -> Option<Arc<Catalog>> {
+        self.0.as_ref().filter(|own| own.version() < other.version()).cloned()
+    }
+
     /// The version that a table had.
     pub fn version_of(&self, table: TableId) -> Option<u32> {
         self.0.as_ref()?.table(table).map(|table| table.version)

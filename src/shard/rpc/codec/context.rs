@@ -53,6 +53,7 @@ impl Form for Context {
             work_memory_bytes,
             temporary_bytes_max,
             new_keyspaces,
+            shown_catalog: _,
             effects: _,
         } = self;
         match self.follows_changes() {
@@ -92,6 +93,7 @@ impl Form for Context {
             work_memory_bytes: Form::read(from)?,
             temporary_bytes_max: Form::read(from)?,
             new_keyspaces: Form::read(from)?,
+            shown_catalog: None,
             effects: Effects::of_copy(),
         })
     }

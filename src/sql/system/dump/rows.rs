@@ -70,15 +70,10 @@ fn limit_checks(table: &Table, name: &str) -> Vec<Step> {
         .collect()
 }
 
-/// Within composite values and siblings, types like regclass are written as numbers.
+/// Within siblings, types like regclass are written as numbers.
 fn warn_of_oids(dump: &mut Dump<'_>, table: &Table, name: &str) {
-    let catalog = dump.viewer.catalog;
     for (_, column) in table.live_columns() {
-        let within = catalog.types_within(column.data_type.into()).into_iter();
-        let mut rows = within.filter_map(|oid| catalog.row_fields(catalog.type_of_oid(oid)?.data_type));
-        if rows.any(|fields| fields.iter().any(|field| !field.dropped && field.data_type.kind.is_object_name()))
-            || table.conflict() == Some(Conflict::Vector) && column.data_type.kind.is_object_name()
-        {
+        if table.conflict() == Some(Conflict::Vector) && column.data_type.kind.is_object_name() {
             let column = quote(&column.name);
             dump.warn(format!("{name}.{column} may hold oids, which will name other objects after the restore"));
         }
