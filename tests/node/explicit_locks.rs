@@ -156,7 +156,45 @@ fn notifications(mut pair: Pair<'_>) {
     assert_eq!(payloads.collect::<Vec<_>>().unwrap(), ["a", "1", "2", "last"]);
 }
 
-const PARTS: [fn(Pair<'_>); 5] = [row_locks, job_queue, table_locks, advisory_locks, notifications];
+/// Also beyond the rows that a transaction locks ahead of its changes.
+fn skipped_rows(mut pair: Pair<'_>) {
+    let lock = |k: u32| format!("SELECT FROM t WHERE k = {k} FOR UPDATE NOWAIT");
+    assert!(pair.conflicts("SELECT FROM t ORDER BY k LIMIT 1 OFFSET 2 FOR UPDATE", &lock(1)));
+    assert!(!pair.conflicts("SELECT FROM t ORDER BY k LIMIT 1 OFFSET 2 FOR UPDATE", &lock(4)));
+    if pair.nodes.len() > 1 {
+        return;
+    }
+    run(&mut pair.one, "INSERT INTO t SELECT k, 0 FROM generate_series(41, 20000) k");
+    let upsert =
+        "INSERT INTO t SELECT k, 1 FROM generate_series(2, 20000) k ON CONFLICT (k) DO UPDATE SET v = 1 WHERE t.v > 0";
+    assert!(pair.conflicts(upsert, &lock(20000)) && !pair.conflicts(upsert, &lock(1)));
+    run(&mut pair.one, "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'");
+    run(&mut pair.one, "CREATE TRIGGER skip BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION skip()");
+    for level in ["READ COMMITTED", "REPEATABLE READ"] {
+        run(&mut pair.one, &format!("BEGIN ISOLATION LEVEL {level}; UPDATE t SET v = 1 WHERE k > 1"));
+        assert_eq!(rows(&mut pair.two, "SELECT k FROM t FOR UPDATE SKIP LOCKED"), [["1"]], "{level}");
+        run(&mut pair.one, "ROLLBACK");
+    }
+}
+
+/// What pg_dump relies on: the definitions and the rows are of one moment.
+fn catalogs_of_a_snapshot(mut pair: Pair<'_>) {
+    let listed = "SELECT relname::text FROM pg_class WHERE relname LIKE 'archive%' OR relname = 't'";
+    let named = "SELECT (SELECT count(*) FROM pg_class WHERE relname = n) FROM unnest('{archive}'::text[]) n";
+    run(&mut pair.one, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY");
+    assert_eq!(rows(&mut pair.one, listed), [["t"]]);
+    run(&mut pair.two, "CREATE TABLE archive AS TABLE t; DELETE FROM t");
+    run(&mut pair.one, "LOCK TABLE t IN ACCESS SHARE MODE");
+    assert_eq!(rows(&mut pair.one, listed), [["t"]]);
+    assert_eq!(rows(&mut pair.one, named), [["0"]]);
+    assert_eq!(rows(&mut pair.one, "SELECT count(*) FROM t"), [["40"]]);
+    run(&mut pair.one, "COMMIT");
+    assert_eq!(rows(&mut pair.one, named), [["1"]]);
+    run(&mut pair.one, "DROP TABLE archive");
+}
+
+const PARTS: [fn(Pair<'_>); 7] =
+    [row_locks, job_queue, table_locks, advisory_locks, notifications, skipped_rows, catalogs_of_a_snapshot];
 
 #[test]
 fn sessions_of_one_node_lock_and_notify() {

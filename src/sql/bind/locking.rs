@@ -111,16 +111,13 @@ impl Binder<'_> {
             self.volatile_calls += 1;
         }
         let plan = match plan {
-            // Above a limit, the sort below it can stop early. But skipped rows must not count.
+            // Above a limit, the sort below it can stop early. But skipped rows must not count, and those of OFFSET are locked too.
             Logical::Limit { input, limit, offset }
-                if keys.iter().any(|(_, (_, wait))| *wait == LockWait::SkipLocked) =>
+                if offset.is_some()
+                    || self.context.state.is_for_fetch.get()
+                    || keys.iter().any(|(_, (_, wait))| *wait == LockWait::SkipLocked) =>
             {
                 Logical::Limit { input: Box::new(input.filtered(conditions)), limit, offset }
-            }
-            // The first run has not locked the rows that OFFSET passes over, so this one must not wait for them.
-            Logical::Limit { input, limit, offset } if self.context.state.is_for_fetch.get() => {
-                let rest = if offset.is_some() { Logical::Limit { input, limit: None, offset } } else { *input };
-                Logical::Limit { input: Box::new(rest.filtered(conditions)), limit, offset: None }
             }
             plan if needs_lock_order(&plan, &keys) => {
                 in_key_order(plan, fields.len()..fields.len() + keys.len()).filtered(conditions)

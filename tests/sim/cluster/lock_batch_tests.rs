@@ -100,7 +100,7 @@ const LIMITED: &[(&str, &[u32])] = &[
     ("FREE LIMIT 1", &[21]),
     ("FREE LIMIT 0", &[]),
     ("FREE LIMIT 2 OFFSET 2", &[21, 22, 24, 25]),
-    ("SELECT id FROM job ORDER BY id LIMIT 3 OFFSET 30 FOR UPDATE", &[31, 32, 33]),
+    ("SELECT id FROM job WHERE id > 28 ORDER BY id LIMIT 3 OFFSET 2 FOR UPDATE", &[29, 30, 31, 32, 33]),
     ("SELECT id FROM (FREE) s LIMIT 3", &[21, 22, 24]),
     ("SELECT id FROM (FREE LIMIT 9) s WHERE id % 2 = 0 LIMIT 2", &[21, 22, 24]),
     ("SELECT id FROM (SELECT id FROM job ORDER BY id DESC FOR UPDATE) s LIMIT 2", &[119, 120]),

@@ -74,10 +74,12 @@ impl ChunkLocks {
         lock(execution, &mut self.locks, &self.changed, pass).await
     }
 
-    /// Follows the writes of so many rows, which hold their own locks. Rows that were left alone stay locked, up to a bound.
-    pub async fn end(self, execution: &mut Execution<'_>, written: u64) -> Result<()> {
+    /// Follows the writes of so many rows, which hold their own locks. Rows that were left alone stay locked: up to a bound,
+    /// or all if triggers may have skipped them and the transaction goes on.
+    pub async fn end(self, execution: &mut Execution<'_>, written: u64, has_triggers: bool) -> Result<()> {
+        let keeps_all = has_triggers && !execution.state.admission.ends_transaction();
         let kept = &mut execution.connection.open_transaction().locks_before_change;
-        if written < self.rows as u64 && *kept < LOCKS_BEFORE_CHANGE_MAX {
+        if written < self.rows as u64 && (keeps_all || *kept < LOCKS_BEFORE_CHANGE_MAX) {
             *kept += self.rows;
             return Ok(());
         }

@@ -193,8 +193,9 @@ impl Chunks<'_> {
         for keys in changed.chunks(ROWS_AT_ONCE) {
             boxed(self.change_newer(execution, keys)).await?;
         }
+        let has_triggers = self.part.stages.iter().any(|stage| stage.triggers.has_before());
         match locks {
-            Some(locks) => locks.end(execution, self.part.count - count).await,
+            Some(locks) => locks.end(execution, self.part.count - count, has_triggers).await,
             None => Ok(()),
         }
     }

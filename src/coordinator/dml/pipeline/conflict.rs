@@ -123,9 +123,8 @@ impl Upsert {
         if is_outdated {
             self.correct(&keys, &mut entries);
         }
-        let stored = self.rows_behind(execution, pipeline, (table, &layout), &entries, view);
-        let (stored, _stored_held) = stored.await?;
-        let mut written = BTreeSet::new();
+        let (stored, _stored_held) = self.rows_behind(execution, pipeline, (table, &layout), &entries, view).await?;
+        let (mut written, mut skipped) = (BTreeSet::new(), Vec::new());
         if is_outdated && self.update.is_some() {
             let rows = entries.iter().filter(|(key, _)| is_row(key)).chain(&stored).collect();
             written =
@@ -161,15 +160,16 @@ impl Upsert {
             let existing = Row { key: key.clone(), old: decode(&insert.rules, value)?, ..row };
             let updated = self.update(execution, pipeline, (existing, origin), scope).await;
             if updated.as_ref().is_err_and(may_come_from_old_values) {
-                boxed(self.lock(execution, pipeline, &[key])).await?;
+                boxed(self.lock(execution, pipeline, std::slice::from_ref(&key))).await?;
             }
+            skipped.extend(updated.as_ref().is_ok_and(Vec::is_empty).then_some(key));
             for row in updated? {
                 self.note(self.keys(table, &layout, &row.old)?, Done::Freed)?;
                 self.note(self.keys(table, &layout, &row.new)?, Done::Written)?;
                 changed.push(row);
             }
         }
-        Ok(())
+        self.keep_skipped(execution, pipeline, skipped).await
     }
 
     /// The keys that must be looked up: all, if what the statement remembers may be outdated.
@@ -244,6 +244,18 @@ impl Upsert {
         let Some((programs, stage)) = &self.update else { return Ok(()) };
         let mode = row_locks::mode_of(&stage.rules.table, TriggerEvent::Update, &programs.positions);
         row_locks::lock(execution, pipeline, &stage.rules.table, keys, mode).await
+    }
+
+    /// Keeps the rows locked that DO UPDATE has left unchanged.
+    async fn keep_skipped(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        keys: Vec<Vec<u8>>,
+    ) -> Result<()> {
+        let Some((programs, stage)) = self.update.as_ref().filter(|_| !keys.is_empty()) else { return Ok(()) };
+        let mode = row_locks::mode_of(&stage.rules.table, TriggerEvent::Update, &programs.positions);
+        boxed(row_locks::keep_skipped(execution, pipeline, &stage.rules.table, keys, mode)).await
     }
 
     /// Updates the existing row unless the condition or a trigger skips it. `row.new` is the proposed row.

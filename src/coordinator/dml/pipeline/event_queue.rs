@@ -76,6 +76,19 @@ pub enum Task {
     OnUpdate,
 }
 
+impl Task {
+    /// `None` for a trigger.
+    pub fn of(event: &Event) -> Option<Task> {
+        match event.kind {
+            EventKind::Unique { .. } => Some(Task::CheckUnique),
+            EventKind::Referencing(_) => Some(Task::CheckParent),
+            EventKind::Referenced { new: None, .. } => Some(Task::OnDelete),
+            EventKind::Referenced { .. } => Some(Task::OnUpdate),
+            EventKind::Trigger { .. } => None,
+        }
+    }
+}
+
 /// Events of one constraint that run together.
 pub struct Group {
     pub cause: Cause,
@@ -90,7 +103,9 @@ pub struct EventQueue {
     /// In the order in which they first occur.
     pub groups: Vec<Group>,
     pub calls: EventList,
-    /// The triggers that occur in `calls`.
+    /// A trigger could see how far the actions of foreign keys have got. So from here on the events of constraints join `calls`.
+    pub is_ordered: bool,
+    /// The triggers and constraints that occur in `calls`.
     pub triggers: BTreeSet<Cause>,
     /// How often each statement trigger occurs there. Only its last event fires it.
     pub statement_calls: BTreeMap<(u32, TriggerEvent), usize>,
@@ -103,6 +118,7 @@ impl EventQueue {
         EventQueue {
             groups: Vec::new(),
             calls: EventList::default(),
+            is_ordered: false,
             triggers: BTreeSet::new(),
             statement_calls: BTreeMap::new(),
             held: budget.hold(0),
@@ -113,15 +129,12 @@ impl EventQueue {
     pub fn push(&mut self, event: Event) -> Result<()> {
         self.held.grow(event.bytes())?;
         let cause = event.cause();
-        let list = match &event.kind {
-            EventKind::Unique { .. } => self.list_of(cause, Task::CheckUnique),
-            EventKind::Referencing(_) => self.list_of(cause, Task::CheckParent),
-            EventKind::Referenced { new: None, .. } => self.list_of(cause, Task::OnDelete),
-            EventKind::Referenced { .. } => self.list_of(cause, Task::OnUpdate),
-            EventKind::Trigger { event, old, new, .. } => {
-                if old.is_none() && new.is_none() {
-                    *self.statement_calls.entry((cause.oid, *event)).or_default() += 1;
-                }
+        if let EventKind::Trigger { event, old: None, new: None, .. } = event.kind {
+            *self.statement_calls.entry((cause.oid, event)).or_default() += 1;
+        }
+        let list = match Task::of(&event).filter(|_| !self.is_ordered) {
+            Some(task) => self.list_of(cause, task),
+            None => {
                 self.triggers.insert(cause);
                 &mut self.calls
             }

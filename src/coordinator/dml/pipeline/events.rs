@@ -52,10 +52,12 @@ async fn take_out_deferred(execution: &mut Execution<'_>, queue: &mut EventQueue
     if triggers.is_empty() {
         return Ok(());
     }
-    execution.connection.check_unrestricted("fire deferred trigger")?;
     let mut calls = std::mem::take(&mut queue.calls);
     while let Some(events) = calls.pop(execution).await? {
         let (deferred, immediate): (Vec<_>, Vec<_>) = events.into_iter().partition(|it| triggers.contains(&it.cause()));
+        if deferred.iter().any(|event| Task::of(event).is_none()) {
+            execution.connection.check_unrestricted("fire deferred trigger")?;
+        }
         defer(execution, deferred, statement).await?;
         queue.calls.recent.extend(immediate);
         if calls.has_stored() {
@@ -75,19 +77,33 @@ async fn defer(execution: &mut Execution<'_>, events: Vec<Event>, statement: u32
     Ok(())
 }
 
-/// Runs events: first those of constraints, each constraint's together, and then the triggers in the order of their rows.
+/// Runs events: first those of constraints, each constraint's together, and then the triggers in the order of their rows. See also
+/// [`EventQueue::is_ordered`].
 pub async fn run(execution: &mut Execution<'_>, pipeline: &mut Pipeline, mut queue: EventQueue) -> Result<()> {
     queue.sort_groups();
     for group in &mut queue.groups {
         while let Some(events) = group.events.pop(execution).await? {
-            match group.task {
-                Task::CheckParent => foreign_keys::check_referencing(execution, pipeline, events).await?,
-                Task::OnDelete | Task::OnUpdate => foreign_keys::run_actions(execution, pipeline, events).await?,
-                Task::CheckUnique => unique::check(execution, pipeline, events).await?,
-            }
+            run_task(execution, pipeline, group.task, events).await?;
         }
     }
     let called = call_triggers(execution, pipeline, &mut queue).await;
+    send_held_rows(execution, pipeline, called).await
+}
+
+async fn run_task(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    task: Task,
+    events: Vec<Event>,
+) -> Result<()> {
+    match task {
+        Task::CheckParent => foreign_keys::check_referencing(execution, pipeline, events).await,
+        Task::OnDelete | Task::OnUpdate => foreign_keys::run_actions(execution, pipeline, events).await,
+        Task::CheckUnique => unique::check(execution, pipeline, events).await,
+    }
+}
+
+async fn send_held_rows(execution: &mut Execution<'_>, pipeline: &mut Pipeline, called: Result<()>) -> Result<()> {
     match pipeline.held_rows.take() {
         Some(held) => boxed(held.finish(execution.connection, called)).await,
         None => called,
@@ -103,8 +119,14 @@ async fn call_triggers(execution: &mut Execution<'_>, pipeline: &mut Pipeline, q
         // Triggers nest, and each level keeps the events that it has read.
         let read_bytes = if queue.calls.has_stored() { calls.iter().map(Event::bytes).sum() } else { 0 };
         let _held = execution.connection.core.shard.scratch().budget().hold(read_bytes);
-        for Event { table, oid, kind, .. } in calls {
-            let EventKind::Trigger { event, role, old, new } = kind else { continue };
+        for call in calls {
+            if let Some(task) = Task::of(&call) {
+                send_held_rows(execution, pipeline, Ok(())).await?;
+                boxed(run_task(execution, pipeline, task, vec![call])).await?;
+                execution.connection.core.shard.env().yield_if_needed().await;
+                continue;
+            }
+            let Event { table, oid, kind: EventKind::Trigger { event, role, old, new }, .. } = call else { continue };
             if let Some(left) = queue.statement_calls.get_mut(&(oid, event)).filter(|left| **left > 1) {
                 *left -= 1;
                 continue;

@@ -49,6 +49,8 @@ pub struct Link {
     deferral: Deferral,
     positions: Vec<usize>,
     is_referenced: bool,
+    /// It is CASCADE, SET NULL or SET DEFAULT.
+    has_action: bool,
     match_full: bool,
 }
 
@@ -63,6 +65,11 @@ pub fn links(catalog: &Catalog, table: &Table, event: TriggerEvent) -> Vec<Link>
         deferral,
         positions: positions(columns),
         is_referenced,
+        has_action: is_referenced
+            && !matches!(
+                action_of(key, event == TriggerEvent::Update),
+                ReferentialAction::NoAction | ReferentialAction::Restrict
+            ),
         match_full: key.match_full,
     };
     let children = table.referenced_by.iter().filter(|_| event != TriggerEvent::Insert);
@@ -88,6 +95,11 @@ impl Link {
         let types = types_at(table, &self.positions);
         let stored = |values: &[Value]| row::encode(0, &at_positions(values, &self.positions), &types);
         stored(&row.old) != stored(&row.new)
+    }
+
+    /// Whether the change of one of these rows runs an action.
+    pub fn changes_children(&self, rows: &[Row]) -> bool {
+        self.has_action && rows.iter().any(|row| row.changes(&self.positions))
     }
 
     /// Queues the event that a changed row causes, if any.

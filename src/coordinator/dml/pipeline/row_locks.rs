@@ -7,7 +7,7 @@ use crate::{
         boxed::boxed,
         ids::IndexId,
         key,
-        limits::ORDERED_LOCKS_MAX,
+        limits::{LOCKS_BEFORE_CHANGE_MAX, ORDERED_LOCKS_MAX},
         lock_mode::{LockWait, RowLockMode},
         sqlstate::SqlState,
         value::Value,
@@ -100,6 +100,28 @@ pub async fn lock(
     pipeline.output.flush(execution).await?;
     execution.transaction();
     execution.connection.lock_before_change(table, keys, mode).await?;
+    pipeline.output.renumber(execution);
+    Ok(())
+}
+
+/// Keeps rows locked that the statement has passed to [`lock`] and then left unchanged. Past its bound that function holds no row,
+/// so they are locked as by a locking clause. A transaction that ends with its statement has no use for them.
+pub async fn keep_skipped(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    table: &Table,
+    keys: Vec<Vec<u8>>,
+    mode: RowLockMode,
+) -> Result<()> {
+    if keys.is_empty() || execution.state.admission.ends_transaction() {
+        return Ok(());
+    }
+    let open = execution.connection.open_transaction();
+    if open.locks_before_change < LOCKS_BEFORE_CHANGE_MAX || open.kv.has_locked_table(table.id) {
+        return Ok(());
+    }
+    pipeline.output.flush(execution).await?;
+    boxed(execution.connection.lock_rows(table, keys, mode, LockWait::Wait)).await?;
     pipeline.output.renumber(execution);
     Ok(())
 }

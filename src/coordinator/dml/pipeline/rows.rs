@@ -281,6 +281,10 @@ impl Stage {
         let notes_moves = self.event != TriggerEvent::Insert
             && table.primary_key.is_some()
             && is_followed(execution.connection, table.id);
+        let has_after = self.triggers.has_after();
+        pipeline.events.is_ordered |= has_after && self.links.iter().any(|link| link.changes_children(rows));
+        let (at_once, in_turns) =
+            self.links.split_at(if has_after && pipeline.events.is_ordered { 0 } else { self.links.len() });
         for (number, row) in rows.iter().enumerate() {
             if !are_written {
                 let writes = self.writes_of(execution, (&catalog, &layout), row, rows.len() == 1)?;
@@ -290,7 +294,7 @@ impl Stage {
                 note_move(execution, &layout, row)?;
             }
             unique::queue(pipeline, &self.rules, &layout, row)?;
-            self.links.iter().try_for_each(|link| link.queue(pipeline, table, row))?;
+            at_once.iter().try_for_each(|link| link.queue(pipeline, table, row))?;
             if number % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
                 execution.connection.cancel.check()?;
                 execution.connection.core.shard.env().yield_if_needed().await;
@@ -299,7 +303,7 @@ impl Stage {
         if self.calls != RoutineCalls::None && !self.may_load {
             pipeline.output.flush(execution).await?;
         }
-        self.triggers.queue_after(execution, pipeline, &self.rules, rows).await?;
+        self.triggers.queue_after(execution, pipeline, &self.rules, rows, in_turns).await?;
         if pipeline.events.is_large(execution) {
             boxed(super::events::shrink(execution, pipeline)).await?;
         }

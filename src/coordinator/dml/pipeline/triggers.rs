@@ -2,6 +2,7 @@
 
 use super::{
     Pipeline,
+    foreign_keys::Link,
     program::{evaluate, input_of, is_true},
     row_locks,
     rows::{Row, at_positions, by_position},
@@ -208,7 +209,7 @@ impl RowTriggers {
         rules: &TableRules,
         rows: Vec<Row>,
     ) -> Result<Vec<Row>> {
-        let (mut remaining, mut unlocked) = (Vec::with_capacity(rows.len()), Vec::new());
+        let (mut remaining, mut unlocked, mut skipped) = (Vec::with_capacity(rows.len()), Vec::new(), Vec::new());
         for mut row in rows {
             let passes = match std::mem::take(&mut row.fired) {
                 Fired::NotYet => {
@@ -216,7 +217,7 @@ impl RowTriggers {
                     self.fire_for(execution, pipeline, rules, &mut row, false).await?
                 }
                 Fired::Skipped => {
-                    unlocked.push(std::mem::take(&mut row.key));
+                    unlocked.push(row.key.clone());
                     false
                 }
                 Fired::Passed(new) => {
@@ -225,9 +226,12 @@ impl RowTriggers {
                     true
                 }
             };
-            remaining.extend(passes.then_some(row));
+            if passes { remaining.push(row) } else { skipped.push(row.key) }
         }
         self.lock_rows(execution, (pipeline, rules), &unlocked).await?;
+        if let Some(mode) = self.lock {
+            row_locks::keep_skipped(execution, pipeline, &rules.table, skipped, mode).await?;
+        }
         Ok(remaining)
     }
 
@@ -262,13 +266,19 @@ impl RowTriggers {
         Ok(true)
     }
 
-    /// Queues the AFTER triggers whose conditions hold, and adds the rows to the transition tables.
+    pub fn has_after(&self) -> bool {
+        !self.after.is_empty()
+    }
+
+    /// Queues the AFTER triggers whose conditions hold, and adds the rows to the transition tables. The events of `links` take their
+    /// turns among the triggers of each row.
     pub async fn queue_after(
         &self,
         execution: &mut Execution<'_>,
         pipeline: &mut Pipeline,
         rules: &TableRules,
         rows: &[Row],
+        links: &[Link],
     ) -> Result<()> {
         for &side in &self.sides {
             for row in rows {
@@ -287,13 +297,20 @@ impl RowTriggers {
         for &place in &self.after {
             holds.push(boxed(conditions(execution, pipeline, rules, place, rows)).await?);
         }
+        let earlier = self.after.partition_point(|place| *rules.triggers[*place].0.name < *FOREIGN_KEY_TRIGGER);
         for (number, row) in rows.iter().enumerate() {
-            for (&place, _) in self.after.iter().zip(&holds).filter(|(_, holds)| holds[number]) {
+            let queue = |pipeline: &mut Pipeline, turn: usize| {
+                if !holds[turn][number] {
+                    return Ok(());
+                }
                 let (Trigger { oid, deferral, .. }, (old, new)) =
-                    (&rules.triggers[place].0, self.live_rows(rules, row));
+                    (&rules.triggers[self.after[turn]].0, self.live_rows(rules, row));
                 let kind = EventKind::Trigger { event: self.event, role, old, new };
-                pipeline.events.push(Event { table: rules.table.id, oid: *oid, deferral: *deferral, kind })?;
-            }
+                pipeline.events.push(Event { table: rules.table.id, oid: *oid, deferral: *deferral, kind })
+            };
+            (0..earlier).try_for_each(|turn| queue(pipeline, turn))?;
+            links.iter().try_for_each(|link| link.queue(pipeline, &rules.table, row))?;
+            (earlier..self.after.len()).try_for_each(|turn| queue(pipeline, turn))?;
         }
         Ok(())
     }
@@ -303,6 +320,9 @@ impl RowTriggers {
         (old, (self.event != TriggerEvent::Delete).then(|| at_positions(&row.new, &rules.live)))
     }
 }
+
+/// Triggers fire by their names, and in PostgreSQL those behind foreign keys begin with this one.
+const FOREIGN_KEY_TRIGGER: &str = "RI_ConstraintTrigger";
 
 /// The live columns of the old and the new row, as far as the event has them.
 pub type OldAndNew = (Option<Vec<Value>>, Option<Vec<Value>>);
