@@ -23,6 +23,8 @@ fn notices(node: &Node) {
     assert_eq!((&result["notices"][1]["severity"], &result["notices"][1]["hint"]), (&json!("WARNING"), &json!("c")));
     let failed = sql(node, "DO $$ BEGIN RAISE NOTICE 'before'; RAISE 'stop'; END $$");
     assert_eq!(messages(&failed["error"]), ["before"]);
+    let long = sql(node, "DO $$ BEGIN RAISE NOTICE '%', repeat('x', 20000); END $$");
+    assert_eq!(messages(&long)[0].len(), 20000);
     let flood = sql(node, &"DO $$ BEGIN RAISE NOTICE '%', repeat('é', 4000); END $$;".repeat(12));
     let kept = messages(&flood);
     assert_eq!(kept[0].chars().count(), 4000);

@@ -171,7 +171,7 @@ impl DataType {
     /// The rules that [`DataType::with_rules`] has given it.
     #[inline]
     pub fn rules(&self) -> Option<TextRules> {
-        let has_rules = self.modifier >= RULES_BITS && self.kind.is_collatable();
+        let has_rules = self.modifier >= RULES_BITS && (self.kind.is_collatable() || self.kind == TypeKind::Jsonpath);
         has_rules.then(|| TextRules::from_bits((self.modifier & LENGTH_MASK) as u32))
     }
 

@@ -21,9 +21,6 @@ use crate::{
     },
 };
 
-/// Bytes of each text of a message.
-const NOTICE_BYTES_MAX: usize = 8 << 10;
-
 /// Runs the body of a block in a subtransaction, and a handler if that fails.
 pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
     before_effect(&mut frame.execution).await?;
@@ -101,9 +98,6 @@ pub async fn raise(frame: &mut Frame<'_>, raise: &Raise) -> Result<()> {
         }
         let null = || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "RAISE statement option cannot be null");
         options.push((*option, frame.text_of(value).await?.ok_or_else(null)?));
-    }
-    for (_, text) in options.iter_mut().filter(|_| raise.severity.is_some()) {
-        *text = text[..text.floor_char_boundary(NOTICE_BYTES_MAX)].to_owned();
     }
     let error = error_of(raise.severity, options)?;
     let Some(severity) = raise.severity else { return Err(error) };

@@ -113,6 +113,9 @@ pub(super) fn pass_rules(context: &BindContext<'_>, name: &str, arguments: &mut 
         "~~" | "!~~" if arguments.first().is_some_and(|text| text.data_type().kind.is_citext()) => (1, false),
         "~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*" | "substring" => (1, false),
         _ if name.starts_with("regexp_") => (1, false),
+        _ if matches!(name, "@?" | "@@") || name.starts_with("jsonb_path_") => {
+            return pass_path_rules(context, arguments);
+        }
         _ => return,
     };
     let Some(data_type) = arguments.get(position).map(Expr::data_type).filter(|it| is_string(*it)) else {
@@ -126,6 +129,19 @@ pub(super) fn pass_rules(context: &BindContext<'_>, name: &str, arguments: &mut 
     if let Some(rules) = rules.and_then(|rules| if is_for_order { rules.order() } else { Some(rules) }) {
         let operand = Box::new(std::mem::replace(&mut arguments[position], integer_literal(0)));
         arguments[position] = Expr::Cast { operand, to: data_type.with_rules(rules), explicit: false };
+    }
+}
+
+/// Passes the case rules of the database to `like_regex`, in the type of the JSON path, which is the second argument.
+pub(super) fn pass_path_rules(context: &BindContext<'_>, arguments: &mut [Expr]) {
+    let Some(path) = arguments.get_mut(1).filter(|it| it.data_type().kind == TypeKind::Jsonpath) else { return };
+    let written = if let Expr::Literal { value, .. } = &*path { value.as_text() } else { None };
+    if written.is_none_or(|text| text.to_ascii_lowercase().contains("like_regex"))
+        && let Some(rules) = context.catalog.rules_in(context.database, None).filter(|it| it.has_unicode_case())
+        && context.statistics.require_feature(Feature::CorrectedResults).is_ok()
+    {
+        let operand = Box::new(std::mem::replace(path, integer_literal(0)));
+        *path = Expr::Cast { operand, to: DataType::of(TypeKind::Jsonpath).with_rules(rules), explicit: false };
     }
 }
 

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         fiber,
         types::{DataType, DeclaredType, TypeCatalog, TypeKind, user_array_oid, user_element_oid},
         value::Value,
@@ -26,7 +27,15 @@ use sqlparser::{ast, tokenizer::Span};
 impl<'a> Binder<'a> {
     /// CAST and `::`, also to a domain.
     pub(super) fn cast_to(&mut self, expr: Expr, to: DeclaredType, span: Span) -> Result<Expr> {
-        let value = self.explicit(expr, to.data_type, span)?;
+        let mut value = self.explicit(expr, to.data_type, span)?;
+        // A literal has no collation yet. The deparser must find the literal itself.
+        if to.data_type.collation().is_some()
+            && value.data_type().collation().is_none()
+            && self.lookup.trace.is_none()
+            && self.context.statistics.require_feature(Feature::CorrectedResults).is_ok()
+        {
+            value = Expr::Cast { operand: Box::new(value), to: to.data_type, explicit: false };
+        }
         self.enforce_domains(value, to)
     }
 

@@ -261,7 +261,7 @@ fn json_query(binder: &mut Binder<'_>, name: &str, clauses: Clauses<'_>, span: S
         false => constructor(binder, standard::OBJECT, [false, false], variables, JSONB)?,
     };
     let on_error = on_error.or((name == "json_exists").then_some(("FALSE", None)));
-    let arguments = vec![
+    let mut arguments = vec![
         json_text(binder, document, JSONB, span)?,
         binder.explicit(path, DataType::of(TypeKind::Jsonpath), span)?,
         variables,
@@ -269,6 +269,7 @@ fn json_query(binder: &mut Binder<'_>, name: &str, clauses: Clauses<'_>, span: S
         behaviour(binder, name, on_empty, result, span)?,
         behaviour(binder, name, on_error, result, span)?,
     ];
+    super::collation::pass_path_rules(binder.context, &mut arguments);
     let is_stable = matches!(result.category(), b'D' | b'T' | b'E') || result.kind.is_object_name();
     call(if is_stable { query::STABLE_QUERY } else { query::QUERY }, arguments, result)
 }

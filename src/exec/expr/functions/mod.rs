@@ -25,6 +25,7 @@ mod hash;
 pub mod index_hints;
 pub(crate) mod indirect;
 pub mod json;
+mod letters;
 pub mod lock_batch;
 pub mod locks;
 pub(crate) mod log_positions;

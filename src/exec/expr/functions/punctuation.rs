@@ -1,6 +1,6 @@
 //! The ASCII spellings of punctuation and symbols, for `unaccent`. Indexes store its results, so a change needs their rebuild.
 
-use super::append;
+use super::{append, letters};
 use crate::{base::fiber, error::Result};
 use unicode_normalization::UnicodeNormalization;
 
@@ -10,7 +10,9 @@ pub(super) fn to_ascii(source: &str) -> Result<String> {
         fiber::charge(10);
         match spelling(character) {
             Some(spelled) => append(&mut plain, spelled)?,
-            None if let Some(spelled) = decomposed(character) => append(&mut plain, &spelled)?,
+            None if let Some(spelled) = decomposed(character).or_else(|| letters::spelled(character)) => {
+                append(&mut plain, &spelled)?
+            }
             None => append(&mut plain, character.encode_utf8(&mut [0; 4]))?,
         }
     }

@@ -53,6 +53,10 @@ fn input_error(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Error>> {
             .with_hint("Name its base type, or catch the error of a cast."));
     }
     let (from, to) = (DataType::of(TypeKind::Text), declared.data_type);
+    if matches!(to.kind, TypeKind::Jsonpath | TypeKind::Aclitem) {
+        return Err(Error::unsupported(format_args!("trying the input of type {to}"))
+            .with_hint("Such a value is checked when it is used, so catch the error of a use."));
+    }
     let read = convert(&arguments[0], from, to.bare(), true, call.context);
     match read.and_then(|value| convert(&value, to.bare(), to, false, call.context)) {
         Err(error) if ["22", "3F", "42"].iter().any(|class| error.state().as_str().starts_with(class)) => {

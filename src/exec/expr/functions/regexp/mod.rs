@@ -219,9 +219,10 @@ fn single_flags<'a>(name: &str, arguments: &'a [Value], position: usize) -> Resu
     Ok(flags)
 }
 
-/// Whether a pattern with some flags matches a text.
-pub(super) fn is_match(scratch: &super::Scratch, text: &str, pattern: &str, flags: &str) -> Result<bool> {
-    scratch.regexp.with(&Value::text(pattern), Options::from_flags(flags)?, |regex| regex.is_match(text))
+/// Whether a pattern with some flags matches a text, by the rules in the type of the call's second argument.
+pub(super) fn is_match(call: &Call<'_>, text: &str, pattern: &str, flags: &str) -> Result<bool> {
+    let arguments = [Value::text(text), Value::text(pattern)];
+    Ok(matches!(test_match(call, &arguments, flags, true)?, Value::Bool(true)))
 }
 
 fn optional_text(arguments: &[Value], position: usize) -> Result<&str> {

@@ -12,7 +12,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         Comparison,
-        functions::{Scratch, regexp, too_long},
+        functions::{Call, regexp, too_long},
     },
 };
 use std::{cell::Cell, slice};
@@ -22,10 +22,10 @@ pub(super) fn is_of_data(error: &Error) -> bool {
     error.state().as_str().starts_with("22") && error.state() != SqlState::INVALID_REGULAR_EXPRESSION
 }
 
-pub(super) fn run(path: &Path, root: &Json, variables: &Json, scratch: &Scratch) -> Result<Vec<Json>> {
-    let bytes = Cell::new(0);
+pub(super) fn run(path: &Path, root: &Json, variables: &Json, call: &Call<'_>) -> Result<Vec<Json>> {
+    let (bytes, objects) = (&Cell::new(0), &Cell::new(0));
     let is_lax = path.is_lax;
-    Evaluator { root, variables, scratch, is_lax, ignores_structure: is_lax, current: root, last: 0, bytes: &bytes }
+    Evaluator { root, variables, call, is_lax, ignores_structure: is_lax, current: root, last: 0, bytes, objects }
         .items(&path.root)
 }
 
@@ -36,7 +36,7 @@ type Sink<'s> = &'s mut dyn FnMut(&Json) -> Result<()>;
 struct Evaluator<'a> {
     root: &'a Json,
     variables: &'a Json,
-    scratch: &'a Scratch,
+    call: &'a Call<'a>,
     is_lax: bool,
     /// A step passes over an item that lacks the structure which it expects: in lax mode, and everywhere after `.**`.
     ignores_structure: bool,
@@ -45,6 +45,8 @@ struct Evaluator<'a> {
     last: i64,
     /// The memory of the items that were copied and are still held.
     bytes: &'a Cell<usize>,
+    /// How many objects `keyvalue()` has taken apart, which gives each its id.
+    objects: &'a Cell<i64>,
 }
 
 impl Evaluator<'_> {
@@ -146,7 +148,9 @@ impl Evaluator<'_> {
             Step::Method(Method::Size) => {
                 self.elements(item)?.map_or(Ok(()), |all| sink(&Json::Number(Numeric::from(all.len() as i64))))
             }
-            Step::Method(method) => self.unwrapped(item).iter().try_for_each(|item| apply(*method, item, sink)),
+            Step::Method(method) => {
+                self.unwrapped(item).iter().try_for_each(|item| apply(*method, item, self.objects, sink))
+            }
         }
     }
 
@@ -216,7 +220,7 @@ impl Evaluator<'_> {
                 let flags = newlines.to_owned() + &flags.replace(['s', 'm'], "");
                 let flags = if flags.contains('q') { flags.replacen(newlines, "", 1) } else { flags };
                 self.any_pair(operand, &[Json::Null], |item, _| match item {
-                    Json::String(text) => regexp::is_match(self.scratch, text, pattern, &flags).map(Some),
+                    Json::String(text) => regexp::is_match(self.call, text, pattern, &flags).map(Some),
                     _ => Ok(None),
                 })
             }
@@ -281,13 +285,14 @@ fn descend(item: &Json, level: usize, (first, last): (Option<usize>, Option<usiz
     }
 }
 
-fn apply(method: Method, item: &Json, sink: Sink<'_>) -> Result<()> {
+fn apply(method: Method, item: &Json, objects: &Cell<i64>, sink: Sink<'_>) -> Result<()> {
     let not_numeric = || Error::new(SqlState::NON_NUMERIC_SQL_JSON_ITEM, "this jsonpath method needs a numeric value");
     let number = match (method, item) {
         (Method::KeyValue, Json::Object(members)) => {
+            let id = objects.replace(objects.get() + 1);
             return members.iter().try_for_each(|(key, value)| {
                 let fields = [
-                    ("id", Json::Number(Numeric::zero())),
+                    ("id", Json::Number(Numeric::from(id))),
                     ("key", Json::String(key.clone())),
                     ("value", value.clone()),
                 ];

@@ -51,7 +51,7 @@ fn items(call: &Call<'_>, arguments: &[Value], is_silent: bool) -> Result<Option
     if !matches!(variables, Json::Object(_)) {
         return Err(invalid("\"vars\" argument is not an object"));
     }
-    match evaluate::run(&path, &document, &variables, call.scratch) {
+    match evaluate::run(&path, &document, &variables, call) {
         Err(error) if is_silent && evaluate::is_of_data(&error) => Ok(None),
         found => found.map(Some),
     }
