@@ -121,7 +121,7 @@ impl Export {
                 }
                 None => {
                     let snapshot = shard.begin_snapshot();
-                    kv.control().seal_snapshots().await;
+                    kv.control().seals().seal(&snapshot).await?;
                     (snapshot, None)
                 }
             };
@@ -145,8 +145,10 @@ impl Export {
             // From here on this core's catalog is not older than the snapshot's.
             kv.control().refresh_catalog().await?;
             let topology = router.topology();
-            let tablets = unavailable::tablets_to_read(&catalog, &skipped).into_iter();
-            let tablets = tablets.filter(|tablet| has_followers(&topology, *tablet));
+            let tablets = unavailable::tablets_to_read(&catalog, &skipped);
+            let unsealed = snapshot.unsealed().iter().copied().filter(|tablet| tablets.contains(tablet));
+            kv.control().seals().seal_tablets(timestamp, unsealed).await?;
+            let tablets = tablets.into_iter().filter(|tablet| has_followers(&topology, *tablet));
             let leaders = tablets.map(|tablet| Box::pin(Replicated::up_to(router, tablet, timestamp)));
             let leaders = try_join_all(leaders.collect()).await?;
             let (mut skipped, parts): (Vec<Part>, Vec<Part>) =

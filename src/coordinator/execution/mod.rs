@@ -213,6 +213,9 @@ impl Execution<'_> {
 
     /// The next rows of a query; `None` after the last.
     pub async fn next_batch(&mut self, query: &mut Query) -> Result<Option<Batch>> {
+        if let Some(refusal) = &query.visibility.refusal {
+            return Err(refusal.clone());
+        }
         let core = self.connection.core.clone();
         let interrupted = query.visibility.enter(self, query.snapshot.as_ref());
         let batch = host::drive(self, std::pin::pin!(boxed(query.next(&core)))).await;

@@ -209,7 +209,7 @@ impl Records<'_> {
         }
         let mut transaction = RecordTransaction::begin(self.0, options).await?;
         transaction.mark_as_block();
-        self.kv().control().seal_snapshots().await;
+        transaction.seal().await?;
         if self.0.0.stopping.get() || self.0.is_draining() {
             return Err(Error::new(SqlState::ADMIN_SHUTDOWN, "the node is stopping"));
         }

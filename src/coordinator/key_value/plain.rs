@@ -219,6 +219,7 @@ pub(super) async fn in_schema<T>(
             ..Startup::default()
         },
     )?;
+    session.connection().is_one_call = true;
     let name = format!("{}.{}", identifier(&schema.name), identifier(table));
     let outcome = match work(&mut session, &name).await {
         Ok(outcome) => session.end_batch().await.map(|()| outcome),

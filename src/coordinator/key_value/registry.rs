@@ -293,7 +293,11 @@ async fn run_call<T>(slot: &mut Slot, work: impl AsyncFnOnce(&mut RecordTransact
             .with_hint("Abort it, and run it again.")
     })?;
     // Only the commit can have an effect.
-    let outcome = work(transaction).await.map_err(|error| error.with_effect(Effect::NotDone));
+    let mut outcome = work(transaction).await.map_err(|error| error.with_effect(Effect::NotDone));
+    if !outcome.as_ref().is_err_and(|error| transaction.is_ended_by(error)) {
+        // The call may have moved the snapshot.
+        outcome = transaction.seal().await.and(outcome);
+    }
     if let Some(error) = outcome.as_ref().err().filter(|error| transaction.is_ended_by(error)) {
         // Dropping it releases its locks in the background.
         *slot = Err(error.clone());

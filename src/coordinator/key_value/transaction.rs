@@ -31,7 +31,7 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::Catalog,
+    catalog::{Catalog, index_keyspace::tablets_of},
     coordinator::{
         Coordinator,
         state::transaction::visibility::{Made, Newer},
@@ -142,6 +142,21 @@ impl RecordTransaction {
         self.inner.kv().is_block = true;
     }
 
+    /// Keeps later commits out of its snapshot. Precedes each answer to a client that may make further calls.
+    pub async fn seal(&mut self) -> Result<()> {
+        let Some(snapshot) = self.inner.kv().snapshot().filter(|it| !it.is_sealed()).cloned() else { return Ok(()) };
+        boxed(self.kv().control().seals().seal(&snapshot)).await
+    }
+
+    /// Precedes a read of one record, or of any in the namespace.
+    fn check_sealed(&mut self, namespace: &Namespace, stored: Option<&[u8]>) -> Result<()> {
+        let Some(snapshot) = self.inner.kv().snapshot().filter(|it| !it.unsealed().is_empty()) else { return Ok(()) };
+        match stored {
+            Some(stored) => snapshot.check_sealed([namespace.tablet_of(stored)?]),
+            None => snapshot.check_sealed(tablets_of(&self.coordinator.shard().catalog(), &namespace.table)),
+        }
+    }
+
     /// Whether the transaction cannot go on after a call has failed with this error.
     pub fn is_ended_by(&self, error: &Error) -> bool {
         self.is_broken || error.is_retryable()
@@ -154,6 +169,7 @@ impl RecordTransaction {
         self.attempt(name, async |this, namespace| {
             let stored = namespace.stored_key(key)?;
             let columns = stored[PREFIX_BYTES..].to_vec();
+            this.check_sealed(namespace, Some(&stored))?;
             this.lock_for_read(namespace, &columns, lock).await?;
             let own = this.accesses(namespace).and_then(|keys| keys.get(&columns)?.write.clone());
             let view = this.view(namespace);
@@ -260,6 +276,7 @@ impl RecordTransaction {
             return boxed(self.list_multi(name, listing)).await;
         }
         self.attempt(name, async |this, namespace| {
+            this.check_sealed(namespace, None)?;
             let view = this.view(namespace);
             let page = this.reader(namespace, view).list(listing).await?;
             let keys = page.records.iter().map(|record| columns_of(record.key())).collect::<Result<_>>()?;
@@ -273,6 +290,7 @@ impl RecordTransaction {
             if this.newer().has_index(namespace.index_on(field)?) {
                 return Err(stale_snapshot());
             }
+            this.check_sealed(namespace, None)?;
             let view = this.view(namespace);
             let found = Vec::from_iter(this.reader(namespace, view).query_index(field, value).await?);
             let keys = found.iter().map(|columns| decode_key(columns)).collect::<Result<Vec<_>>>()?;

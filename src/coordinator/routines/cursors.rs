@@ -5,7 +5,7 @@ use crate::{
     base::{batch::value_bytes, limits, sqlstate::SqlState, value::Value},
     coordinator::execution::{
         Execution,
-        nested::{CURSOR_ROWS, Cursor, tables_in_use::note_cursor},
+        nested::{CURSOR_ROWS, Cursor, tables_in_use::note_cursor, visibility::seal_query},
         plan::plan_size::plan_bytes,
     },
     error::{Error, Result},
@@ -149,6 +149,9 @@ pub async fn open(frame: &mut Frame<'_>, cursor: usize, arguments: &[Sql], rows:
         Some(rows) => open_query(frame, rows, CURSOR_ROWS).await?,
         None => open_bound(frame, cursor, arguments).await?,
     };
+    if let Some(query) = &mut reader.cursor.query {
+        seal_query(frame.execution.connection, query, &reader.cursor.statement).await?;
+    }
     let parameters = reader.cursor.state.context.iter().flat_map(|context| &context.parameters);
     let bytes = name.len() + plan_bytes(&reader.cursor.statement) + parameters.map(value_bytes).sum::<usize>();
     let budget = frame.execution.connection.core.shard.scratch().budget();

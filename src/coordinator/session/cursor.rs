@@ -13,6 +13,7 @@ use super::{
     protocol::Started,
     run::{self, Run},
     scroll::Scroll,
+    sealing,
     tag::Tag,
 };
 use crate::{
@@ -108,7 +109,7 @@ pub(super) async fn declare_cursor(
     portal.current = Some(current.clone());
     session.portals.insert(name, portal);
     let last_in_batch = session.last_in_batch;
-    let begun = begin_portal(session, name).await;
+    let begun = begin_portal(session, name, true).await;
     session.connection.cursor_rows.end_recording(Recording::default());
     begun?;
     current
@@ -119,8 +120,8 @@ pub(super) async fn declare_cursor(
 }
 
 /// Fixes what the query of a portal sees, ahead of its first row. Other statements, and portals that were begun, stay as
-/// they are. The portal is closed if that fails.
-pub(super) async fn begin_portal(session: &mut Session, name: &str) -> Result<()> {
+/// they are. The portal is closed if that fails. Without `stays_open` it is run before the client hears of it.
+pub(super) async fn begin_portal(session: &mut Session, name: &str, stays_open: bool) -> Result<()> {
     let Some(portal) = session.portals.get_mut(name).filter(|portal| portal.prepared.is_query()) else {
         return Ok(());
     };
@@ -133,6 +134,9 @@ pub(super) async fn begin_portal(session: &mut Session, name: &str) -> Result<()
     session.connection.activity.release_tables();
     if let Some(portal) = session.portals.get_mut(name) {
         (portal.suspended, portal.context) = (Some(run), session.state.context.take());
+    }
+    if stays_open {
+        sealing::keep_portal(session, name).await.inspect_err(|_| _ = session.portals.remove(name))?;
     }
     Ok(())
 }

@@ -21,6 +21,7 @@ mod retry;
 pub(crate) mod returned;
 mod run;
 pub(super) mod scroll;
+mod sealing;
 pub mod shortcuts;
 mod statements;
 pub mod tag;
@@ -427,11 +428,17 @@ impl Session {
             );
             return Err(Error::new(SqlState::PROTOCOL_VIOLATION, message));
         }
-        self.bind_prepared(portal, prepared, values).await
+        self.bind_prepared((portal, false), prepared, values).await
     }
 
-    /// The same for the result of [`Session::statement`], with one value for each of its parameters.
-    pub async fn bind_prepared(&mut self, portal: &str, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<()> {
+    /// The same for the result of [`Session::statement`], with one value for each of its parameters. `runs_next`: no other message
+    /// that could run a statement or wait for the client comes before the portal's Execute.
+    pub async fn bind_prepared(
+        &mut self,
+        (portal, runs_next): (&str, bool),
+        prepared: Rc<Prepared>,
+        mut values: Vec<Value>,
+    ) -> Result<()> {
         self.check_not_failed(prepared.parsed())?;
         for (value, &to) in values.iter_mut().zip(prepared.parameters()) {
             // Only the session can tell which object a name means.
@@ -457,7 +464,7 @@ impl Session {
         }
         self.portals.insert(portal, Portal::new(prepared, values, memory));
         if begins_now {
-            return boxed(begin_portal(self, portal)).await;
+            return boxed(begin_portal(self, portal, !runs_next)).await;
         }
         self.deferred_portal = Some(portal_name(portal));
         Ok(())
@@ -467,7 +474,7 @@ impl Session {
     async fn begin_deferred_portal(&mut self, next: &str) -> Result<()> {
         let has_failed = self.connection.transaction.as_ref().is_some_and(|open| open.failed);
         match self.deferred_portal.take() {
-            Some(deferred) if deferred != next && !has_failed => boxed(begin_portal(self, &deferred)).await,
+            Some(deferred) if deferred != next && !has_failed => boxed(begin_portal(self, &deferred, true)).await,
             _ => Ok(()),
         }
     }

@@ -1,8 +1,8 @@
 //! Takes a started statement to its end: passes its rows or COPY data on, and then commits or rolls back an implicit transaction.
 
 use super::{
-    Session, after_lock, cursor::next_of_cursor, own_writes, protocol::Fetch, run::Run, statements::evict_unnamed,
-    tag::Tag,
+    Session, after_lock, cursor::next_of_cursor, own_writes, protocol::Fetch, run::Run, sealing,
+    statements::evict_unnamed, tag::Tag,
 };
 use crate::{
     base::{
@@ -133,6 +133,7 @@ impl Session {
             && let Some(portal) = self.portals.get_mut(&name)
         {
             (portal.suspended, portal.context) = (Some(run), context);
+            sealing::keep_portal(self, &name).await.inspect_err(|_| self.running_portal = Some(name.clone()))?;
         }
         self.connection.activity.pause();
         Ok(Fetch::Suspended)
@@ -183,10 +184,11 @@ impl Session {
         !self.connection.granted.is_pending()
             && !self.connection.transaction.as_mut().is_some_and(|open| open.kv.may_have_lost_writes())
             && !self.state.has_cursors()
+            && !sealing::is_due(self)
             && self.state.release_context()
     }
 
-    /// Follows the locks that a statement was granted, applies its effects, checks its reads, and adopts its cursors.
+    /// Follows the locks that a statement was granted, applies its effects, checks its reads, adopts its cursors, and seals its snapshot.
     async fn settle(&mut self) -> Result<()> {
         after_lock::after_statement(self, false).await?;
         self.execution().apply_effects().await?;
@@ -198,7 +200,7 @@ impl Session {
         if !cursors.is_empty() {
             boxed(super::returned::adopt(self, cursors)).await?;
         }
-        Ok(())
+        sealing::after_statement(self).await
     }
 
     /// A statement begins to run, or goes on after it was suspended: `statement_timeout` counts from here.
@@ -301,6 +303,7 @@ impl Session {
         self.connection.core.metrics.statement_errors.increment();
         self.connection.transaction.iter_mut().for_each(|open| open.kv.reads_mut().note_error(error));
         self.abandon_statement().await;
+        sealing::after_failure(self).await;
         self.connection.transaction.iter_mut().for_each(|open| open.release_idle_snapshot());
         if self.connection.transaction.as_ref().is_none_or(|open| open.savepoints() == 0) {
             self.connection.cancel.end_transaction(false);

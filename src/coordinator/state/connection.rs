@@ -80,6 +80,8 @@ pub struct Connection {
     pub transaction: Option<SessionTransaction>,
     /// The transaction's snapshot may lack commits that were acknowledged before it; see `admission/clock.rs`.
     pub lags: bool,
+    /// All its statements serve one call, so no client acts between them, and its snapshots need no seal.
+    pub is_one_call: bool,
     /// It has written to a multi-leader table, which no rollback undoes.
     pub has_written_replicas: bool,
     /// What expressions may know of the session.
@@ -149,6 +151,7 @@ impl Connection {
             holds_settings: false,
             transaction: None,
             lags: false,
+            is_one_call: false,
             has_written_replicas: false,
             facts: RecentFacts::default(),
             notices: Notices::new(core.shard.scratch().budget(), warning),

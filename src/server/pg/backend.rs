@@ -140,7 +140,8 @@ pub(super) trait Backend {
     async fn statement(&mut self, name: &str) -> Result<Rc<Self::Prepared>>;
     /// Runs work that may take long, so that other connections are served meanwhile and a timeout or a cancel request stops it.
     async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T>;
-    async fn bind(&mut self, portal: &str, statement: Rc<Self::Prepared>, values: Vec<Value>) -> Result<()>;
+    /// With the portal's name comes whether the client has already sent its Execute right behind.
+    async fn bind(&mut self, portal: (&str, bool), statement: Rc<Self::Prepared>, values: Vec<Value>) -> Result<()>;
     /// 34000 when there is no portal of that name.
     fn portal_statement(&mut self, portal: &str) -> Result<&Self::Prepared>;
     /// Starts a portal or continues a suspended one. `sync_follows`: the client has already sent the Sync that ends the

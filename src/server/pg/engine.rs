@@ -204,7 +204,12 @@ impl Backend for Session {
     }
 
     #[inline]
-    fn bind(&mut self, portal: &str, statement: Rc<Prepared>, values: Vec<Value>) -> impl Future<Output = Result<()>> {
+    fn bind(
+        &mut self,
+        portal: (&str, bool),
+        statement: Rc<Prepared>,
+        values: Vec<Value>,
+    ) -> impl Future<Output = Result<()>> {
         Session::bind_prepared(self, portal, statement, values)
     }
 

@@ -59,7 +59,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
         let decode = || values::parameters(&bind, prepared.parameters(), &style);
         let values =
             if body.len() <= SHORT_BIND_BYTES { decode()? } else { Box::pin(self.backend.run_long(decode)).await? };
-        self.backend.bind(bind.portal, prepared, values).await?;
+        // The unnamed portal is not begun before it runs.
+        let runs_next = !bind.portal.is_empty() && is_executed_next(&self.connection.input, bind.portal);
+        self.backend.bind((bind.portal, runs_next), prepared, values).await?;
         if self.formats.len() > 2 * limits::SESSION_PORTALS_MAX {
             // SQL closes portals too, and a transaction may go on for ever.
             self.formats.retain(|name, _| self.backend.portal_statement(name).is_ok());
@@ -147,6 +149,12 @@ pub(super) fn describe_rows(output: &mut Output, prepared: &impl Description, fo
     let start = output.bytes_mut().len();
     output.row_description(fields, |_| Format::Text);
     prepared.encoded_fields().get_or_init(|| output.bytes_mut()[start..].into());
+}
+
+/// Whether the Execute of a portal has arrived, with nothing but Describe before it.
+fn is_executed_next(input: &Input, portal: &str) -> bool {
+    let next = input.waiting().find(|(tag, _)| *tag != tag::DESCRIBE);
+    next.is_some_and(|(tag, body)| tag == tag::EXECUTE && message::execute(body).is_ok_and(|it| it.portal == portal))
 }
 
 /// Whether a Sync has arrived, and nothing before it can run a statement or fail. Some drivers close the portal or flush first.

@@ -31,7 +31,7 @@ const SILENT_ROUNDS: u32 = 30;
 /// A node that was heard within so many rounds counts towards the majority. Any other is asked directly.
 const RECENT_ROUNDS: u32 = 3;
 /// How long a client may be held up by a node that has just failed.
-const BRIEF_WAIT: Duration = Duration::from_millis(500);
+pub(super) const BRIEF_WAIT: Duration = Duration::from_millis(500);
 
 /// `None` if the least bound says it all.
 pub(super) fn encode(node: NodeId, horizons: &Horizons) -> Option<DatabaseHorizons> {
@@ -158,7 +158,7 @@ impl Horizon {
     }
 
     /// Returns the other node's own report, whose serial is its wall clock.
-    async fn exchange(&self, node: NodeId) -> Result<SnapshotReport> {
+    pub async fn exchange(&self, node: NodeId) -> Result<SnapshotReport> {
         let call = calls::ExchangeSnapshotReports { reports: Proto(self.reports()) };
         let Proto(reply) = self.router.call_urgent(Seat { node, core: ShardId(0) }, call).await??;
         self.record(&reply);

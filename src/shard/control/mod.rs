@@ -16,6 +16,7 @@
 //! | `failover.rs` | epochs and leaders of leader-follower tablets |
 //! | `repair.rs` | gets damaged replicas a sound copy, and announces a full disk |
 //! | `oracle.rs`, `clock_poll.rs`, `epochs.rs` | the timestamp oracle and its client |
+//! | `seals.rs` | keeps later commits out of a snapshot |
 //! | `sequence_leader.rs`, `sequence_draws.rs` | ordered sequences at the system tablet's leader, and their client |
 //! | `horizon.rs` | the oldest snapshot of any live node, below which old versions are removed |
 //! | `compaction.rs` | compaction on request, on all cores |
@@ -48,6 +49,7 @@ mod promotion;
 mod removal;
 mod renewal;
 mod repair;
+mod seals;
 mod sequence_draws;
 mod sequence_leader;
 pub mod survivors;
@@ -62,6 +64,7 @@ pub use epochs::OVERDUE;
 pub(crate) use heartbeat::topology_fits_catalog;
 pub use ping::Pulse;
 pub use promotion::SystemRows;
+pub use seals::Seals;
 
 use self::{
     catalog_sync::CatalogSync, compaction::Compactions, epochs::Epochs, handover::Handovers, horizon::Horizon,
@@ -118,6 +121,7 @@ struct Inner {
     topology: Rc<TopologyStore>,
     pings: Rc<Pings>,
     horizon: Rc<Horizon>,
+    seals: Rc<Seals>,
     compactions: Compactions,
 }
 
@@ -130,6 +134,7 @@ impl Control {
             Rc::new(Takeover::new(router.tablets().clone(), epochs.clone(), catalogs.clone(), handovers.clone()));
         let topology = Rc::new(TopologyStore::new(router.clone(), catalogs.clone()));
         let horizon = Horizon::new(router.clone());
+        let seals = Seals::new(router.clone(), horizon.clone());
         let (oracle, sequences, pings, compactions) = Default::default();
         Control(Rc::new(Inner {
             router,
@@ -142,6 +147,7 @@ impl Control {
             topology,
             pings,
             horizon,
+            seals,
             compactions,
         }))
     }
@@ -171,6 +177,7 @@ impl Control {
             tasks.spawn(TaskClass::Background, locator::run(router.clone(), network.clone()));
             tasks.spawn(TaskClass::Background, catalog_file::run(router.clone(), network.clone()));
             tasks.spawn(TaskClass::Replication, self.0.horizon.clone().run());
+            tasks.spawn(TaskClass::Replication, self.0.seals.clone().watch());
             tasks.spawn(TaskClass::Replication, pings.clone().run(topology.clone(), network));
         }
         Ok(())
@@ -357,13 +364,12 @@ impl Control {
         self.0.horizon.exchange_with_all().await;
     }
 
-    /// Keeps writes that begin after this call out of the snapshots that are open here. Without it, a leader whose clock is behind
-    /// may commit below such a snapshot until the first read reaches it. A node that does not answer promptly is left out.
-    pub async fn seal_snapshots(&self) {
-        self.0.horizon.exchange_with_reachable().await;
+    /// Keeps later commits out of snapshots.
+    pub fn seals(&self) -> &Rc<Seals> {
+        &self.0.seals
     }
 
-    /// The same, and returns the wall clock of each node that has answered, in microseconds.
+    /// [`Control::share_clock`] with a short wait. Returns the wall clock of each node that has answered, in microseconds.
     pub async fn seal_and_read_clocks(&self) -> Vec<(NodeId, i64)> {
         self.0.horizon.exchange_with_reachable().await
     }

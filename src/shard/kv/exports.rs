@@ -27,7 +27,15 @@ const SILENT_POLLS_MAX: u32 = 30;
 
 /// The exported snapshots of one core, by token.
 #[derive(Default)]
-pub(super) struct Exports(RefCell<BTreeMap<u64, (Rc<Snapshot>, DatabaseId)>>);
+pub(super) struct Exports(RefCell<BTreeMap<u64, Exported>>);
+
+#[derive(Clone)]
+struct Exported {
+    snapshot: Rc<Snapshot>,
+    database: DatabaseId,
+    /// An error if a tablet with rows is unsealed, which an importer would not know.
+    sealed: Result<()>,
+}
 
 /// Lets others import a snapshot until it is dropped.
 pub struct SnapshotExport {
@@ -37,10 +45,13 @@ pub struct SnapshotExport {
 }
 
 impl SnapshotExport {
-    /// Only sessions of `database` can import it.
+    /// The snapshot must be sealed. Only sessions of `database` can import it.
     pub fn new(kv: &Kv, snapshot: Rc<Snapshot>, database: DatabaseId) -> SnapshotExport {
         let (token, timestamp) = (kv.router().env().random_u64(), snapshot.timestamp());
-        kv.0.exports.0.borrow_mut().insert(token, (snapshot, database));
+        let catalog = kv.router().catalog();
+        let system = catalog::system_tablet(&catalog);
+        let sealed = snapshot.check_sealed(catalog.tablets().into_iter().filter(|tablet| *tablet != system));
+        kv.0.exports.0.borrow_mut().insert(token, Exported { snapshot, database, sealed });
         SnapshotExport { kv: kv.clone(), token, timestamp }
     }
 
@@ -92,17 +103,21 @@ pub fn import<'a>(
         let call = calls::ImportSnapshot { token, database, importer, transaction };
         let at = if exists { router.call_seat(seat, call).await? } else { None };
         let at = at.ok_or_else(|| refuse(SqlState::UNDEFINED_OBJECT, format!("snapshot \"{id}\" does not exist")))?;
-        Ok(router.tablets().own().snapshots().begin_held(at, database))
+        let snapshot = router.tablets().own().snapshots().begin_held(at, database);
+        snapshot.note_sealed(Vec::new());
+        Ok(snapshot)
     })
 }
 
 /// Handles [`calls::ImportSnapshot`].
 pub(crate) fn lend(kv: &Kv, call: calls::ImportSnapshot) -> Result<Option<Timestamp>> {
-    let Some((snapshot, database)) = kv.0.exports.0.borrow().get(&call.token).cloned() else { return Ok(None) };
+    let exported = kv.0.exports.0.borrow().get(&call.token).cloned();
+    let Some(Exported { snapshot, database, sealed }) = exported else { return Ok(None) };
     if database != call.database {
         let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot import a snapshot from a different database");
         return Err(error.with_hint("Connect to the database of the session that has exported it."));
     }
+    sealed?;
     let (router, at) = (kv.router(), snapshot.timestamp());
     if !router.tablets().own().is_broken(Broken::ForgetsImporters) {
         router.env().spawn(TaskClass::Background, hold(router.clone(), snapshot, call)).detach();

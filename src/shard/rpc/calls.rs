@@ -313,6 +313,10 @@ family! {
     249 RelayEpoch -> Option<u64>, idempotent;
     /// The node's clock, for an oracle with this version of the topology (`Sequencer::polled`). Needs the feature `clock_polls`.
     217 PollClock { topology: u64 } -> Option<Timestamp>, idempotent;
+    /// [`Ping`] that advances the node's clock, and also replies with it. Needs the feature `corrected_results`.
+    218 ExchangeClocks { clock: Timestamp, topology: u64 } -> (Option<Arc<Topology>>, Timestamp), idempotent;
+    /// Makes the first core seal a timestamp for the caller, which shares its clock. Replies with the tablets that stay unsealed.
+    219 RelaySeal { at: Timestamp } -> Vec<TabletId>, idempotent;
     /// Fails these lock waits with 40P01.
     42 AbortWaits { waits: Vec<WaitsFor> } -> (), once;
     /// Tells each of `tablets` of the commit at the same position. It travels as a message without a reply, and needs the feature

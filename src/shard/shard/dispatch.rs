@@ -277,6 +277,10 @@ impl Shard {
     /// Records what another node says of itself. All remaining calls have to wait for something.
     fn take_peer_report(self, request: CoreRequest) -> Handling<Response> {
         let reply = match request {
+            CoreRequest::ExchangeClocks(call) => {
+                self.sequencer().shared().saw(call.clock);
+                CoreReply::ExchangeClocks((self.topology_after(call.topology), self.sequencer().now()))
+            }
             CoreRequest::AnnounceStop(call) => {
                 self.router().avoid(call.node);
                 CoreReply::AnnounceStop(())
@@ -316,6 +320,7 @@ impl Shard {
                 replicas.take_part(call.part.into()).await.map(|answer| CoreReply::InstallSnapshotPart(answer.to_vec()))
             }
             CoreRequest::RelayEpoch(_) => self.control().relay_epoch().await.map(CoreReply::RelayEpoch),
+            CoreRequest::RelaySeal(call) => self.control().seals().seal_at(call.at).await.map(CoreReply::RelaySeal),
             CoreRequest::Compact(call) => self.control().poll_compaction(call.request.0).await.map(CoreReply::Compact),
             CoreRequest::InstallCatalogDelta(call) => {
                 boxed(self.control().install_catalog_delta(call.delta)).await.map(CoreReply::InstallCatalogDelta)

@@ -23,6 +23,10 @@ pub enum Broken {
     ForgottenLoads,
     /// A sample of the time map neither advances nor reads the clocks of the other nodes.
     UnsealedHistory,
+    /// A snapshot that outlives its statement is not sealed.
+    UnsealedSnapshots,
+    /// The tablets of a node that has not answered a seal count as sealed.
+    TrustsSilentNodes,
     /// Nodes keep old versions only for the newest sample of the time map.
     CollectsHistory,
     /// The readers of other nodes hold back only the system tables, not their databases.

@@ -12,12 +12,17 @@ use super::{
     horizons::{Horizons, Parked},
     waits::Waits,
 };
-use crate::base::{
-    ids::{DatabaseId, ShardId},
-    limits::OWN_EPOCHS_MAX,
-    time::Timestamp,
+use crate::{
+    base::{
+        ids::{DatabaseId, ShardId, TabletId},
+        limits::OWN_EPOCHS_MAX,
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
+    error::{Error, Result},
 };
 use std::{
+    cell::OnceCell,
     sync::atomic::{AtomicBool, AtomicU64, Ordering, fence},
     time::Duration,
 };
@@ -383,7 +388,7 @@ impl Snapshots {
             Ok(place) => open[place].1 += 1,
             Err(place) => open.insert(place, (scoped, 1)),
         }
-        Snapshot { scoped, registry: self.clone() }
+        Snapshot { scoped, registry: self.clone(), unsealed: OnceCell::new() }
     }
 
     /// Opens a snapshot of a later time than one that is open: what it sees is kept for the other's sake already.
@@ -393,7 +398,7 @@ impl Snapshots {
             // The other is parked, so the slot may not cover this one.
             (at, Some(database)) if self.open.borrow().binary_search_by_key(&than.scoped, |(it, _)| *it).is_err() => {
                 self.sequencer.parked.change((at, database, self.shard), 1);
-                Snapshot { scoped, registry: self.clone() }
+                Snapshot { scoped, registry: self.clone(), unsealed: OnceCell::new() }
             }
             _ => self.add(scoped),
         }
@@ -441,12 +446,40 @@ impl Snapshots {
 pub struct Snapshot {
     scoped: Scoped,
     registry: std::rc::Rc<Snapshots>,
+    /// Set once it is sealed (`control/seals.rs`): the tablets that may still commit below it.
+    unsealed: OnceCell<Box<[TabletId]>>,
 }
 
 impl Snapshot {
     /// Everything committed up to here is seen.
     pub fn timestamp(&self) -> Timestamp {
         self.scoped.0
+    }
+
+    /// Whether no later commit is in it, except on its [unsealed](Snapshot::unsealed) tablets. A single node has only one clock.
+    #[inline]
+    pub fn is_sealed(&self) -> bool {
+        !self.registry.sequencer.follows || self.unsealed.get().is_some()
+    }
+
+    /// Records the result of its first seal.
+    pub fn note_sealed(&self, unsealed: Vec<TabletId>) {
+        self.unsealed.get_or_init(|| unsealed.into());
+    }
+
+    /// The tablets that its seal has not reached.
+    #[inline]
+    pub fn unsealed(&self) -> &[TabletId] {
+        self.unsealed.get().map_or(&[], |tablets| tablets)
+    }
+
+    /// Fails with 40001 if one of them is among these.
+    pub fn check_sealed(&self, tablets: impl IntoIterator<Item = TabletId>) -> Result<()> {
+        let Some(tablet) = tablets.into_iter().find(|tablet| self.unsealed().contains(tablet)) else { return Ok(()) };
+        let message = format!("tablet {tablet} did not answer when the snapshot was taken");
+        Err(Error::new(SqlState::SERIALIZATION_FAILURE, message)
+            .with_detail("It may have commits that came after the snapshot.")
+            .with_hint("Run the transaction again. `distdb status` shows whether a node is down."))
     }
 }
 

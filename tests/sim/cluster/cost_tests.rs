@@ -42,7 +42,8 @@ const WORKLOADS: [(&str, Script); 5] = [
 fn tpc_b(n: u64) -> String {
     let (aid, tid, bid) = (n % ROWS, n * 7 % 100, n % 10);
     format!(
-        "BEGIN; UPDATE accounts SET balance = balance + 1 WHERE aid = {aid}; SELECT balance FROM accounts WHERE aid = {aid}; \
+        "BEGIN ISOLATION LEVEL REPEATABLE READ; \
+         UPDATE accounts SET balance = balance + 1 WHERE aid = {aid}; SELECT balance FROM accounts WHERE aid = {aid}; \
          UPDATE tellers SET balance = balance + 1 WHERE tid = {tid}; UPDATE branches SET balance = balance + 1 WHERE bid = {bid}; \
          INSERT INTO history VALUES ({tid}, {bid}, {aid}, 1); COMMIT"
     )
@@ -121,8 +122,8 @@ fn statements_on_three_nodes_stay_within_their_budgets() {
         [2.2, 6.8, 0.1, 0.2],
         [1.7, 5.0, 0.1, 0.2],
         [0.9, 6.2, 3.2, 0.2],
-        // The messages vary from 19.6 to 20.2 with the seed. One more for each transaction exceeds the budget.
-        [3.4, 20.5, 6.2, 1.3],
+        // Four of the messages seal its snapshot. They vary by 0.3 with the seed, so one more for each transaction exceeds the budget.
+        [3.4, 24.5, 6.2, 1.3],
     ];
     assert_budgets(Shape::Cluster { nodes: 3, cores: 1 }, budgets);
 }

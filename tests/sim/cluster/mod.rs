@@ -186,6 +186,8 @@ mod scale_tests;
 #[cfg(test)]
 mod scan_tests;
 #[cfg(test)]
+mod seal_tests;
+#[cfg(test)]
 mod sequence_draw_tests;
 #[cfg(test)]
 mod sequence_tests;

@@ -3,7 +3,7 @@
 
 use super::{
     Admitted,
-    conditions::{has_no_obstacle, is_ready, is_settled},
+    conditions::{has_no_obstacle, has_unsealed, is_ready, is_settled},
     hold::try_hold_ahead,
 };
 use crate::{
@@ -36,6 +36,9 @@ fn has_batch_reads(connection: &Connection) -> bool {
 
 /// What [`admit`](super::admit) would give for a statement that shares the clock of the running one, if that takes no wait.
 pub fn admit_ahead(connection: &mut Connection, plan: &CachedPlan) -> Option<Admitted> {
+    if has_unsealed(connection) {
+        return None;
+    }
     let statement =
         plan.cached(connection).filter(|it| has_no_obstacle(connection, it) && try_hold_ahead(connection, it))?;
     connection.note_plan(&statement);

@@ -4,7 +4,8 @@
 //! As a rule the leader of the system tablet is asked (`control::oracle`), once for all statements that wait on a core. While it does
 //! not answer, those are asked that the statement will read: the leader of its only row, or those of all tablets. A snapshot for which
 //! not all were asked *lags*: it may lack something of the rest. So before its transaction reads more, that is asked about, too, and
-//! if it has changed the snapshot moves (`kv/transaction/refresh.rs`), or the statement fails (40001).
+//! if it has changed the snapshot moves (`kv/transaction/refresh.rs`), or the statement fails (40001). A snapshot that outlives its
+//! statement stops lagging when it is sealed (`state/transaction/sealing.rs`).
 //!
 //! Under READ COMMITTED no later statement inherits a snapshot. So one that touches a single row by its key asks nobody: the row's leader
 //! reads or changes it as it is now. Other short reads ask only if their rows have just changed (`execution/read/latest.rs`).
@@ -16,7 +17,7 @@ use crate::{
     control::OVERDUE,
     coordinator::{
         execution::{Execution, read::reads_raft_only},
-        state::connection::Connection,
+        state::{connection::Connection, transaction::sealing},
     },
     error::Result,
     kv::{Level, reads},
@@ -238,6 +239,18 @@ async fn ask_tablets(connection: &Connection, reach: &Reach) -> Result<()> {
             connection.core.shard.kv().catch_up_with(tablets.iter().map(|tablet| (*tablet, None))).await
         }
         Reach::Anything => connection.core.shard.kv().catch_up_with_all().await,
+    }
+}
+
+/// Fails with 40001 if the statement may read a tablet that the seal of its transaction's snapshot has not reached.
+pub(super) fn check_sealed(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
+    let Some(open) = &execution.connection.transaction else { return Ok(()) };
+    let Some(snapshot) = open.kv.snapshot().filter(|it| !it.unsealed().is_empty()).cloned() else { return Ok(()) };
+    let has_same_placement = open.made.is_of(execution.connection.committed_catalog_version());
+    match reach_by_key(execution, statement, values) {
+        Reach::Nothing if matches!(statement.body, Body::Insert(_)) => Ok(()),
+        Reach::Row(tablet, _) if has_same_placement => snapshot.check_sealed([tablet]),
+        _ => sealing::check_tables(execution.connection, &snapshot, statement),
     }
 }
 

@@ -55,6 +55,12 @@ pub(super) fn is_ready(connection: &Connection, statement: &Statement) -> bool {
     is_ready
 }
 
+/// Whether the transaction's snapshot must not be read on some tablets.
+#[inline]
+pub(super) fn has_unsealed(connection: &Connection) -> bool {
+    connection.kv().and_then(|kv| kv.snapshot()).is_some_and(|snapshot| !snapshot.unsealed().is_empty())
+}
+
 fn too_new(connection: &Connection, statement: &Statement) -> Option<String> {
     let open = connection.transaction.as_ref().filter(|open| open.kv.snapshot().is_some())?;
     // A schema change looks at the table as it is now.

@@ -27,7 +27,7 @@ use crate::{
     },
     txn::Broken,
 };
-use conditions::{Obstacles, is_ready, is_settled};
+use conditions::{Obstacles, has_unsealed, is_ready, is_settled};
 use std::{ops::Deref, rc::Rc, sync::Arc};
 
 /// A plan that is current, that the session may run, and whose tables the transaction's snapshot shows.
@@ -185,6 +185,9 @@ pub async fn admit(
     };
     if execution.state.depth == 0 && !hold::try_hold(execution.connection, &statement) {
         statement = boxed(plan_after_pause(execution, (plan, statement), values, entry)).await?;
+    }
+    if has_unsealed(execution.connection) {
+        clock::check_sealed(execution, &statement, values)?;
     }
     // ANALYZE opens the transaction itself, and may then start it over after a failover.
     if !entry.is_last

@@ -30,7 +30,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: BackendCall) -> Result<V
     if let BackendCall::ExportSnapshot = call {
         before_nested_reads(execution).await?;
         execution.transaction();
-        return snapshots::export(execution.connection).map(Value::text);
+        return snapshots::export(execution.connection).await.map(Value::text);
     }
     let (session, connection) = (execution.connection.facts(), &*execution.connection);
     connection.cancel.race(answer(&connection.core, &session, call)).await

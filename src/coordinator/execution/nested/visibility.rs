@@ -4,12 +4,17 @@
 //! Under READ COMMITTED statements have different snapshots, so whatever interrupts one puts its snapshot back afterwards.
 
 use crate::{
-    base::ids::TransactionId,
+    base::{boxed::boxed, ids::TransactionId},
     coordinator::{
-        execution::{Execution, StatementState},
-        state::{connection::Connection, transaction::visibility::Made},
+        execution::{Execution, StatementState, query::gather::Query},
+        state::{
+            connection::Connection,
+            transaction::{sealing, visibility::Made},
+        },
     },
+    error::{Error, Result},
     kv::{Level, ReadSet},
+    sql::plan::Statement,
     txn::Snapshot,
 };
 use std::rc::Rc;
@@ -133,6 +138,21 @@ pub(crate) struct QueryVisibility {
     made: Made,
     /// Keeps its tables where they are while it waits in a portal.
     pub tables: Option<Rc<crate::coordinator::state::holds::CursorHold>>,
+    /// Why it must not read on: see [`seal_query`].
+    pub refusal: Option<Error>,
+}
+
+/// Before a query waits in a cursor or a portal: keeps later commits out of its rows. If one of its tablets stays unsealed, only a
+/// fetch fails, because there may be none.
+pub(crate) async fn seal_query(connection: &Connection, query: &mut Query, statement: &Statement) -> Result<()> {
+    let Some(snapshot) = &query.snapshot else { return Ok(()) };
+    if !snapshot.is_sealed() {
+        connection.cancel.race(boxed(connection.core.shard.control().seals().seal(snapshot))).await?;
+    }
+    if !snapshot.unsealed().is_empty() {
+        query.visibility.refusal = sealing::check_tables(connection, snapshot, statement).err();
+    }
+    Ok(())
 }
 
 impl QueryVisibility {
@@ -144,6 +164,7 @@ impl QueryVisibility {
             command: execution.state.visibility.command,
             made: open.map(|open| open.made.clone()).unwrap_or_default(),
             tables: None,
+            refusal: None,
         }
     }
 

@@ -14,7 +14,7 @@ use crate::{
         join::join_all,
         sqlstate::SqlState,
     },
-    catalog::{Catalog, ReplicationMode, replacement},
+    catalog::{Catalog, ReplicationMode, replacement, system_tablet},
     coordinator::{
         jobs::{
             CATALOG_LOCK_TIMEOUT, CATALOG_LOCKED, catalog_transaction::CatalogTransaction, pause::Purpose, placement,
@@ -72,7 +72,10 @@ async fn copy_last_changes(core: &Core, copy: &mut TableCopy, catalog: &Catalog)
     }
     // The switch must commit after every copied row, or a snapshot could have the new definition without some of them.
     core.shard.control().catch_up().await?;
-    core.shard.control().seal_snapshots().await;
+    let (seals, at) = (core.shard.control().seals(), core.shard.sequencer().now());
+    // The system tablet takes part in that commit.
+    let is_system = |tablet: &TabletId| *tablet == system_tablet(catalog);
+    seals.seal_tablets(at, seals.seal_at(at).await?.into_iter().filter(is_system)).await?;
     if copy.may_go_on(core) { Ok(()) } else { Err(outdated()) }
 }
 

@@ -74,6 +74,7 @@ impl RowSession {
         self.run(Statement::plain(if is_serializable { "BEGIN" } else { "BEGIN ISOLATION LEVEL REPEATABLE READ" }))
             .await?;
         let connection = self.connection();
+        connection.is_one_call = !transaction.is_block;
         transaction.set_session(connection.process_id);
         transaction.set_level(connection.settings.level());
         let (id, open) = (transaction.id(), connection.open_transaction());

@@ -194,6 +194,9 @@ impl Rounds {
 
 /// A start in the future would silently skip the commits until then.
 async fn checked_start(shard: &Shard, start: Timestamp) -> Result<Timestamp> {
+    if start <= slots::present(shard.kv()).await? {
+        return Ok(start);
+    }
     let present = slots::position(shard.kv()).await?;
     if start.0 <= present.0 + OVERSHOOT_MAX {
         return Ok(start.min(present));

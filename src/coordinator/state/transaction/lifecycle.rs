@@ -149,6 +149,7 @@ impl Connection {
             database: _,
             database_name: _,
             lags: _,
+            is_one_call: _,
             has_written_replicas: _,
             facts: _,
             sequences: _,

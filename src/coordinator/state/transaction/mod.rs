@@ -8,6 +8,7 @@ pub mod notifications;
 pub mod open_cursors;
 pub mod pending_work;
 pub mod replica_constraints;
+pub mod sealing;
 pub mod snapshots;
 pub mod subtransaction;
 pub mod visibility;

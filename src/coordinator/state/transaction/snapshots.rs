@@ -3,7 +3,7 @@
 //! A shared snapshot never moves. So reads follow moved rows to the tablets that had them (`execution/query/reroute.rs`), and a table
 //! that was emptied or rewritten since cannot be read (`visibility.rs`).
 
-use super::visibility::Made;
+use super::{sealing, visibility::Made};
 use crate::{
     base::{
         boxed::{Boxed, boxed},
@@ -62,14 +62,16 @@ pub(crate) async fn import(connection: &mut Connection, id: &str) -> Result<()> 
 }
 
 /// Exports the snapshot that the transaction has taken, until the transaction ends. Returns its id.
-pub(crate) fn export(connection: &mut Connection) -> Result<String> {
+pub(crate) async fn export(connection: &mut Connection) -> Result<String> {
     let (kv, database) = (connection.core.shard.kv().clone(), connection.database);
     kv.router().require_feature(Feature::ChangeStreams)?;
-    let open = connection.open_transaction();
-    if open.kv.has_savepoint() {
+    if connection.open_transaction().kv.has_savepoint() {
         let error = Error::new(SqlState::ACTIVE_SQL_TRANSACTION, "cannot export a snapshot from a subtransaction");
         return Err(error.with_hint("Export it before the first savepoint."));
     }
+    let cancel = connection.cancel.clone();
+    cancel.race(boxed(sealing::seal(connection))).await?;
+    let open = connection.open_transaction();
     let snapshot = open.kv.snapshot().cloned().ok_or_else(|| Error::internal("there is no snapshot to export"))?;
     open.kv.reads_mut().pin();
     if let Some(same) = open.exports.iter().find(|export| export.timestamp() == snapshot.timestamp()) {

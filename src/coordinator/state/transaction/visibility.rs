@@ -35,6 +35,11 @@ impl Made {
         Made(Some(catalog.clone()))
     }
 
+    /// `None` by default.
+    pub fn catalog(&self) -> Option<&Catalog> {
+        self.0.as_deref()
+    }
+
     /// Whether it is this version of the catalog.
     #[inline]
     pub fn is_of(&self, version: u64) -> bool {

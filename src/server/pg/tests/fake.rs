@@ -382,7 +382,7 @@ impl Backend for FakeSession {
         }
     }
 
-    async fn bind(&mut self, portal: &str, prepared: Rc<FakePrepared>, values: Vec<Value>) -> Result<()> {
+    async fn bind(&mut self, (portal, _): (&str, bool), prepared: Rc<FakePrepared>, values: Vec<Value>) -> Result<()> {
         self.called();
         assert_eq!(values.len(), prepared.parameters.len());
         if !portal.is_empty() && self.portals.contains_key(portal) {

@@ -112,7 +112,7 @@ impl Sampler {
 }
 
 /// The result of sealing a snapshot.
-pub(in crate::kv) struct Seal {
+pub(super) struct Seal {
     /// A time by which it was done.
     pub wall_micros: i64,
     /// How far apart the nodes' clocks were at least.
@@ -122,7 +122,7 @@ pub(in crate::kv) struct Seal {
 }
 
 /// Keeps later commits out of a snapshot: a leader whose clock is behind could otherwise commit below it.
-pub(in crate::kv) async fn seal(kv: &Kv, snapshot: Timestamp) -> Seal {
+pub(super) async fn seal(kv: &Kv, snapshot: Timestamp) -> Seal {
     let (router, env) = (kv.router(), kv.router().env());
     if router.tablets().own().is_broken(Broken::UnsealedHistory) {
         return Seal { wall_micros: env.wall_micros(), skew_millis: 0, unsealed: Vec::new() };

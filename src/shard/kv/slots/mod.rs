@@ -19,19 +19,19 @@ pub use holder::{Client, Holder, TemporarySlot, TemporarySlots};
 pub use reader::{SlotReader, acquire};
 pub use status::{Invalidation, SlotStatus, SlotTotals, list};
 
-use super::{Kv, history::sampler::seal, outcomes::with_retries};
+use super::{Kv, outcomes::with_retries};
 use crate::{
     base::{
         boxed::{Boxed, boxed},
         features::Feature,
-        ids::{DatabaseId, NodeId, Seat, ShardId},
+        ids::{DatabaseId, NodeId, Seat, ShardId, TabletId},
         join::join_all,
         sqlstate::SqlState,
         time::Timestamp,
         write::Write,
     },
     cluster::{
-        Change,
+        Change, Mode,
         slots::{HoldChange, SlotHold},
     },
     env::signal::Signal,
@@ -48,6 +48,8 @@ use std::{
 
 /// The slots of a cluster, invalid ones included.
 pub const SLOTS_MAX: usize = 64;
+/// How long a position waits for a tablet's leader. An election is over sooner.
+const SEAL_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The only output plugin.
 pub const PLUGIN: &str = "pgoutput";
 const NAME_BYTES_MAX: usize = 63;
@@ -234,13 +236,19 @@ pub fn check_inactive(kv: &Kv, database: DatabaseId) -> Boxed<'_, Result<()>> {
     boxed(once_released(kv, attempt))
 }
 
-/// A position at or after every acknowledged commit.
-pub fn position(kv: &Kv) -> Boxed<'_, Result<Timestamp>> {
+/// A timestamp at or after every acknowledged commit. Later commits may lie below it too.
+pub fn present(kv: &Kv) -> Boxed<'_, Result<Timestamp>> {
     boxed(async move {
         with_retries(kv, async || kv.catch_up().await).await?;
-        let position = kv.router().tablets().clock().next();
-        kv.control().seal_snapshots().await;
-        Ok(position)
+        Ok(kv.router().tablets().clock().next())
+    })
+}
+
+/// A position at or after every acknowledged commit, and before every later one.
+pub fn position(kv: &Kv) -> Boxed<'_, Result<Timestamp>> {
+    boxed(async move {
+        let position = present(kv).await?;
+        seal(kv, position).await.map(|_| position)
     })
 }
 
@@ -251,17 +259,24 @@ fn sealed_snapshot(kv: &Kv) -> Boxed<'_, Result<Snapshot>> {
         // No two slots get the same position.
         kv.router().tablets().clock().next();
         let snapshot = kv.router().tablets().own().begin_snapshot();
-        let unsealed = seal(kv, snapshot.timestamp()).await.unsealed;
-        let used = kv.router().catalog().tablets();
-        match unsealed.into_iter().find(|tablet| used.contains(tablet)) {
-            None => Ok(snapshot),
-            Some(tablet) => {
-                Err(Error::new(SqlState::SERIALIZATION_FAILURE, format!("tablet {tablet} does not answer")).with_hint(
-                    "A slot's position needs all Raft tablets. Try again when `distdb status` shows them available.",
-                ))
-            }
-        }
+        snapshot.note_sealed(seal(kv, snapshot.timestamp()).await?);
+        Ok(snapshot)
     })
+}
+
+/// Seals the tablets that streams read, or fails. Returns the others that stay unsealed.
+async fn seal(kv: &Kv, at: Timestamp) -> Result<Vec<TabletId>> {
+    let (router, seals) = (kv.router(), kv.control().seals());
+    let mut unsealed = seals.seal_at(at).await?;
+    let (used, topology) = (router.catalog().tablets(), router.topology());
+    let is_streamed = |tablet: &mut TabletId| used.contains(tablet) && topology.pool_of(*tablet).mode == Mode::Raft;
+    let streamed = Vec::from_iter(unsealed.extract_if(.., is_streamed));
+    let Some(&tablet) = streamed.first() else { return Ok(unsealed) };
+    match router.env().timeout(SEAL_WAIT_MAX, seals.seal_tablets(at, streamed.into_iter())).await {
+        Some(Ok(())) => Ok(unsealed),
+        _ => Err(Error::new(SqlState::SERIALIZATION_FAILURE, format!("tablet {tablet} does not answer"))
+            .with_hint("A position needs all Raft tablets. Try again when `distdb status` shows them available.")),
+    }
 }
 
 /// Invalidates all slots, before changes that they may need are lost.

@@ -105,7 +105,8 @@ fn has_streams(kv: &Kv) -> bool {
 /// writes ask for no epoch. A leader that this node cannot reach may be reached through another, and a new one begins with an epoch.
 async fn advance_clocks(kv: &Kv, at: Timestamp, involved: &BTreeSet<TabletId>) {
     kv.router().note_commit(at);
-    kv.control().seal_snapshots().await;
+    // The reads make up for the tablets that this leaves out.
+    let _ = kv.control().seals().seal_at(at).await;
     let topology = kv.router().topology();
     let read =
         |tablet: &TabletId| kv.router().call(*tablet, calls::GetMany { view: ReadView::at(at), keys: Vec::new() });

@@ -233,7 +233,7 @@ impl Transaction {
 
     /// Follows a tablet that has read at a later snapshot, which it may do if [`Transaction::has_read_nothing`].
     pub fn move_snapshot_to(&mut self, moved: Timestamp) {
-        if let Some(snapshot) = &self.snapshot {
+        if let Some(snapshot) = self.snapshot.as_ref().filter(|snapshot| snapshot.timestamp() < moved) {
             self.snapshot = Some(Rc::new(self.kv.router().tablets().own().move_snapshot(snapshot, moved)));
         }
     }

@@ -122,6 +122,8 @@ pub(super) struct Frames {
     last_due: RefCell<HashMap<(SocketAddr, SocketAddr), Duration>>,
     /// From and to.
     cut: RefCell<BTreeSet<(IpAddr, IpAddr)>>,
+    /// How much longer the frames to a machine take.
+    delays: RefCell<BTreeMap<IpAddr, Duration>>,
     next: Cell<u64>,
 }
 
@@ -134,6 +136,7 @@ impl Frames {
             ports: RefCell::default(),
             last_due: RefCell::default(),
             cut: RefCell::default(),
+            delays: RefCell::default(),
             next: Cell::new(0),
         }
     }
@@ -144,6 +147,10 @@ impl Frames {
 
     pub(super) fn counters(&self) -> FrameCounters {
         self.counters.get()
+    }
+
+    pub(super) fn set_delay(&self, to: IpAddr, delay: Duration) {
+        self.delays.borrow_mut().insert(to, delay);
     }
 
     pub(super) fn cut(&self, from: IpAddr, to: IpAddr) {
@@ -216,7 +223,7 @@ impl Frames {
     /// When a frame arrives.
     fn due(&self, now: Duration, from: SocketAddr, to: SocketAddr) -> Duration {
         let faults = self.faults.get();
-        let due = now + LATENCY + self.draw(LATENCY);
+        let due = now + LATENCY + self.draw(LATENCY) + self.delays.borrow().get(&to.ip()).copied().unwrap_or_default();
         if self.strikes(faults.reordered, |counters| counters.reordered += 1) {
             return due + self.draw(faults.delay_max);
         }

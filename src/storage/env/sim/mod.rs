@@ -174,6 +174,11 @@ impl World {
         self.0.frames.set_faults(faults);
     }
 
+    /// From now on every frame to a machine takes so much longer.
+    pub fn set_delay(&self, to: IpAddr, delay: Duration) {
+        self.0.frames.set_delay(to, delay);
+    }
+
     /// From now on no frame of the one machine reaches the other. The other direction is cut by itself.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.0.frames.cut(from, to);

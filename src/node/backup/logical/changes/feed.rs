@@ -262,7 +262,7 @@ impl Feed {
 
 async fn sample_at(shard: &Shard, position: Timestamp) -> Result<Option<ClockSample>> {
     let keys = [(catalog::system_tablet(&shard.catalog()), clock::key())];
-    let view = ReadView::at(position.min(slots::position(shard.kv()).await?));
+    let view = ReadView::at(position.min(slots::present(shard.kv()).await?));
     let row = shard.kv().get_many(view, &keys, |_| Ok(())).await?.pop().flatten();
     row.map(|row| ClockSample::decode(&row)).transpose()
 }
