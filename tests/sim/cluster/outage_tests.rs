@@ -92,17 +92,18 @@ fn partitions_that_have_a_majority_get_new_leaders() {
 }
 
 #[test]
-fn a_snapshot_that_lags_moves_on_unless_what_it_has_shown_has_changed() {
+fn a_snapshot_has_all_earlier_commits_and_no_later_one() {
     with_accounts(plan(1), |Scenario { machines, .. }| async move {
         outage::set(&machines, true);
         let (writer, reader) = (&mut session(&machines.all[1]), &mut session(&machines.all[2]));
         let read = |key: u32| format!("SELECT n FROM accounts WHERE k = {key}");
+        transfer(writer, 7, 8).await.unwrap();
         assert_eq!(ask(reader, &format!("BEGIN; {}", read(1))).await.unwrap(), "Int4(100)\nSELECT 1");
         transfer(writer, 2, 3).await.unwrap();
-        assert_eq!(ask(reader, &read(2)).await.unwrap(), "Int4(99)\nSELECT 1");
+        assert_eq!(ask(reader, &read(2)).await.unwrap(), "Int4(100)\nSELECT 1");
         transfer(writer, 1, 4).await.unwrap();
-        assert_eq!(ask(reader, &read(3)).await.unwrap(), "Int4(101)\nSELECT 1");
-        assert_eq!(ask(reader, &read(4)).await.unwrap_err().state(), SqlState::SERIALIZATION_FAILURE);
+        assert_eq!(ask(reader, &read(8)).await.unwrap(), "Int4(101)\nSELECT 1");
+        assert_eq!(ask(reader, &read(4)).await.unwrap(), "Int4(100)\nSELECT 1");
         // One that has asked all tablets lacks nothing, and stays.
         ask(reader, "ROLLBACK").await.unwrap();
         ask(reader, "BEGIN; SELECT count(*) FROM accounts").await.unwrap();
