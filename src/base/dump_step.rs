@@ -19,7 +19,7 @@ pub enum Action {
     /// The same for a type or schema. No lock keeps it from changing the text of values or the table that a name means,
     /// so the client checks at the end that the step is still the same. Its query is not run.
     PrintChecked,
-    /// Prints the statement that the query returns. One with the [`WARNING_PREFIX`] is also shown.
+    /// Prints the statement that the query returns. Of release 0.4, one with the [`WARNING_PREFIX`] is also shown.
     PrintResult,
     /// Prints the statement, and the COPY data of the query.
     Copy,

@@ -235,8 +235,14 @@ impl<'a> CrdtRow<'a> {
         mapped
     }
 
-    /// Creates or updates the row.
-    pub fn update(mut self, table_version: u32, cells: &'a [Cell], stamp: Timestamp) -> Result<CrdtRow<'a>> {
+    /// Creates or updates the row. Only a restore may exceed the limit of a set.
+    pub fn update(
+        mut self,
+        table_version: u32,
+        cells: &'a [Cell],
+        stamp: Timestamp,
+        is_restore: bool,
+    ) -> Result<CrdtRow<'a>> {
         let mut snapshot = self.latest_values();
         snapshot.table_version = snapshot.table_version.max(table_version);
         for (column, cell) in cells.iter().enumerate() {
@@ -245,7 +251,7 @@ impl<'a> CrdtRow<'a> {
                 Cell::Set(value) => (stamp, value.as_slice()),
                 Cell::Count(amount) => self.count(column, *amount, stamp).map(|()| (Timestamp::MIN, ZERO))?,
                 Cell::Elements { remove, add } => {
-                    self.change_set(column, remove, add, stamp).map(|()| (Timestamp::MIN, EMPTY_SET))?
+                    self.change_set(column, (remove, add), stamp, is_restore).map(|()| (Timestamp::MIN, EMPTY_SET))?
                 }
             };
             match snapshot.registers.get_mut(column) {
@@ -290,12 +296,18 @@ impl<'a> CrdtRow<'a> {
         Ok(())
     }
 
-    fn change_set(&mut self, column: usize, remove: &[String], add: &'a [String], stamp: Timestamp) -> Result<()> {
+    fn change_set(
+        &mut self,
+        column: usize,
+        (remove, add): (&[String], &'a [String]),
+        stamp: Timestamp,
+        is_restore: bool,
+    ) -> Result<()> {
         let before = self.set(column).count();
         let named: BTreeSet<&str> = remove.iter().chain(add).map(String::as_str).collect();
         self.elements.retain(|(of, element, _), ()| *of != column || !named.contains(element));
         self.elements.extend(add.iter().map(|element| ((column, element.as_str(), stamp), ())));
-        if self.set(column).count() > SET_ELEMENTS_MAX.max(before) {
+        if self.set(column).count() > SET_ELEMENTS_MAX.max(before) && !is_restore {
             let message = format!("a set may have {SET_ELEMENTS_MAX} elements at most");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
                 .with_hint("Spread the elements over several rows."));

@@ -51,6 +51,11 @@ impl Change {
     /// `stamp` comes from the origin's clock. It is raised above the old record and the context if necessary, so the clock must then
     /// observe [`latest_stamp`] of the result. Fails with 54000 or 22003 if the change exceeds a limit.
     pub fn apply(&self, old: Option<&[u8]>, stamp: Timestamp) -> Result<Vec<u8>> {
+        self.apply_as(old, stamp, false)
+    }
+
+    /// The same. A restore may make as many siblings and elements as merges had left, within the limit of a record's length.
+    pub fn apply_as(&self, old: Option<&[u8]>, stamp: Timestamp, is_restore: bool) -> Result<Vec<u8>> {
         let seen = old.map(latest_stamp).transpose()?.max(self.context().map(VersionVector::latest));
         let stamp = match seen.filter(|seen| *seen >= stamp) {
             None => stamp,
@@ -64,9 +69,9 @@ impl Change {
         let record = match self {
             Change::Put(row) => Header { conflict: Conflict::Lww, stamp, row: Some(row) }.encode(),
             Change::Delete => Header { conflict: Conflict::Lww, stamp, row: None }.encode(),
-            Change::PutVersion { row, context } => siblings()?.write(context, Some(row), stamp)?.encode(),
-            Change::DeleteVersions(context) => siblings()?.write(context, None, stamp)?.encode(),
-            Change::Update { version, cells } => crdt()?.update(*version, cells, stamp)?.encode(),
+            Change::PutVersion { row, context } => siblings()?.write(context, Some(row), stamp, is_restore)?.encode(),
+            Change::DeleteVersions(context) => siblings()?.write(context, None, stamp, is_restore)?.encode(),
+            Change::Update { version, cells } => crdt()?.update(*version, cells, stamp, is_restore)?.encode(),
             Change::Clear => crdt()?.clear(stamp).encode(),
             // Merges may have taken it beyond the limit.
             Change::Merge(record) => {

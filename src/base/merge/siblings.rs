@@ -84,8 +84,14 @@ impl<'a> Siblings<'a> {
         mapped
     }
 
-    /// Replaces the siblings that a context has seen by a row, or by nothing.
-    pub fn write(mut self, context: &VersionVector, row: Option<&'a [u8]>, stamp: Timestamp) -> Result<Siblings<'a>> {
+    /// Replaces the siblings that a context has seen by a row, or by nothing. Only a restore may exceed the limit.
+    pub fn write(
+        mut self,
+        context: &VersionVector,
+        row: Option<&'a [u8]>,
+        stamp: Timestamp,
+        is_restore: bool,
+    ) -> Result<Siblings<'a>> {
         let before = self.versions.len();
         self.versions.retain(|dot, _| !context.covers(*dot));
         let mut vector = context.clone();
@@ -93,7 +99,7 @@ impl<'a> Siblings<'a> {
         self.seen.join(&vector);
         self.versions.extend(row.map(|row| (stamp, Version { stamp, vector, row })));
         // A merge may have exceeded the limit. Writes that do not add to it then still pass.
-        if self.versions.len() > SIBLINGS_MAX.max(before) {
+        if self.versions.len() > SIBLINGS_MAX.max(before) && !is_restore {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("the key has {before} siblings"))
                 .with_detail(format!("A write may not make more than {SIBLINGS_MAX}."))
                 .with_hint("Read the key, merge its versions, and write the result with the context of that read."));

@@ -232,7 +232,8 @@ impl Writer {
             return Ok(());
         }
         let keys: Vec<Vec<u8>> = mutations.iter().filter(|_| wants_records).map(|it| it.key.clone()).collect();
-        let options = WriteOptions { wants_records, follows_read: self.reads_by_key };
+        let is_restore = self.access.consistency.is_restore;
+        let options = WriteOptions { wants_records, follows_read: self.reads_by_key, is_restore };
         // Not raced against a cancel: the wait is short, and the token must learn of the write.
         let writing = self.access.quorums(core.shard.kv(), &self.table).write_with(mutations, options);
         let receipts = writing.await.map_err(for_client)?;

@@ -15,6 +15,8 @@ pub struct Consistency {
     pub max_staleness: Option<Duration>,
     /// Multi-leader tables may be written in a transaction block, and read in a serializable one.
     pub mixed_transactions: bool,
+    /// Statements may make as many siblings and elements of a set as merges can.
+    pub is_restore: bool,
 }
 
 /// How long things may take; `None` is for ever.

@@ -397,6 +397,7 @@ impl Settings {
                 max_staleness: groups::time_limit(text("distdb.max_staleness"))
                     .filter(|_| text("distdb.read_from") == "closed"),
                 mixed_transactions: text("distdb.mixed_transactions") == "on",
+                is_restore: text("distdb.check_merge_limits") == "off",
             },
         };
         self.identity_version += u64::from(!is_same_identity);

@@ -46,6 +46,8 @@ pub struct WriteOptions {
     pub wants_records: bool,
     /// The session has read all their keys at R since the client asked for the write. That may save the origin a round of messages.
     pub follows_read: bool,
+    /// The limits of siblings and of the elements of a set do not apply. An origin of release 0.4 applies them anyway.
+    pub is_restore: bool,
 }
 
 /// Mutations that one origin applies atomically, each with its place in the caller's list.
@@ -68,7 +70,7 @@ impl Quorums<'_> {
     /// Writes mutations of any tablets, and returns a receipt for each. Those of one key keep their order. They are atomic only as
     /// far as they share a tablet and fit one operation.
     pub async fn write(self, mutations: Vec<Mutation>, wants_records: bool) -> Result<Vec<Receipt>> {
-        self.write_with(mutations, WriteOptions { wants_records, follows_read: false }).await
+        self.write_with(mutations, WriteOptions { wants_records, ..WriteOptions::default() }).await
     }
 
     /// The same with all options.
@@ -197,7 +199,7 @@ impl Quorums<'_> {
         self,
         tablet: TabletId,
         mutations: &[Mutation],
-        WriteOptions { wants_records, follows_read }: WriteOptions,
+        WriteOptions { wants_records, follows_read, is_restore }: WriteOptions,
     ) -> Result<Vec<Receipt>> {
         if mutations.iter().any(|mutation| mutation.change.is_stamped()) {
             self.router().tablets().multi().peer_clocks().settled(self.router().env()).await;
@@ -229,6 +231,7 @@ impl Quorums<'_> {
                 is_sloppy: !substitutes.is_empty(),
                 after: after.0,
                 wants_records,
+                is_restore,
                 coordinator: self.router().node().0,
                 // Substitutes may have answered a sloppy read.
                 follows_read: follows_read && substitutes.is_empty() && self.read_quorum(replicas.len()) >= needed,

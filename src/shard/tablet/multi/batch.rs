@@ -365,7 +365,8 @@ impl<'a> Batch<'a> {
         for Mutation { key, change } in mutations {
             let key = Bytes::from(key);
             let row = self.row(&mut draft, &key, mark).await?;
-            let mut record = change.apply(row.new.as_deref(), self.replica.transactions().draw())?;
+            let stamp = self.replica.transactions().draw();
+            let mut record = change.apply_as(row.new.as_deref(), stamp, request.is_restore)?;
             if Broken::AppliesTwice.is_selected(self.replica.host.broken)
                 && self.replica.env().random_u64().is_multiple_of(64)
             {

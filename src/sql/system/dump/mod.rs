@@ -67,6 +67,9 @@ pub fn steps(context: &Context, contents: Contents) -> Result<Vec<Step>> {
     if catalog.keyspaces().any(|keyspace| keyspace.replication.leader_zone.is_some()) {
         dump.add(Phase::Start, &[], "SET distdb.check_zones = off".into());
     }
+    if dump.contents.rows && viewer.tables().any(|table| table.is_multi()) {
+        dump.add(Phase::Start, &[], "SET distdb.check_merge_limits = off".into());
+    }
     if catalog.resolve_schema(database, "public").is_none() {
         dump.add(Phase::Schemas, &[], "DROP SCHEMA IF EXISTS public".into());
     }

@@ -5,12 +5,7 @@ use super::{
     order::{Key, Phase, Placeholder},
 };
 use crate::{
-    base::{
-        dump_step::WARNING_PREFIX,
-        limits::{SET_ELEMENTS_MAX, SIBLINGS_MAX},
-        modes::Conflict,
-        types::TypeKind,
-    },
+    base::{modes::Conflict, types::TypeKind},
     catalog::Table,
     sql::{
         names::quote,
@@ -29,7 +24,7 @@ pub fn of_table(dump: &mut Dump<'_>, table: &Table, name: &str) {
     let columns = column_list(table, stored.map(|(position, _)| position));
     let target = if columns.is_empty() { name.to_owned() } else { format!("{name} ({columns})") };
     let statement = format!("COPY {target} FROM stdin");
-    let mut steps = if table.conflict() == Some(Conflict::Vector) {
+    let steps = if table.conflict() == Some(Conflict::Vector) {
         let query = format!("SELECT CASE WHEN _siblings > 1 THEN _versions END, {columns} FROM {name}");
         let [begin, add] = sibling_statements(table, name).map(Step::print);
         vec![begin, add, Step { action: Action::CopySiblings, statement, query }, Step::print("DEALLOCATE ALL".into())]
@@ -43,31 +38,9 @@ pub fn of_table(dump: &mut Dump<'_>, table: &Table, name: &str) {
     } else {
         vec![Step { action: Action::Copy, statement, query: format!("COPY {target} TO STDOUT") }]
     };
-    steps.extend(limit_checks(table, name));
     let names_relations = table.live_columns().any(|(_, column)| column.data_type.kind == TypeKind::Regclass);
     dump.evaluate(if names_relations { Phase::RowsWithNames } else { Phase::Rows }, &[table.id.0], steps);
     warn_of_oids(dump, table, name);
-}
-
-/// Steps that warn of rows which merges have taken beyond the limits of a write. They follow the rows, which may grow meanwhile.
-fn limit_checks(table: &Table, name: &str) -> Vec<Step> {
-    let check = |count: String, limit: usize, what: String| {
-        // A line break in a name would end the comment.
-        let text = format!(
-            "{WARNING_PREFIX}the restore will fail at {name}, where a row has more than {limit} {what}; \
-            reduce them and dump again, or use distdb backup"
-        );
-        let text = literal(&text.replace(char::is_control, " "));
-        let query = format!("SELECT {text} FROM {name} WHERE {count} > {limit} LIMIT 1");
-        Step { action: Action::PrintResult, statement: String::new(), query }
-    };
-    if table.conflict() == Some(Conflict::Vector) {
-        return vec![check("_siblings".into(), SIBLINGS_MAX, "siblings".into())];
-    }
-    let sets = table.live_columns().filter(|(_, column)| column.crdt.is_some_and(|kind| !kind.is_counter()));
-    let sets = sets.map(|(_, column)| quote(&column.name));
-    sets.map(|set| check(format!("pg_catalog.cardinality({set})"), SET_ELEMENTS_MAX, format!("elements in {set}")))
-        .collect()
 }
 
 /// Within siblings, types like regclass are written as numbers.

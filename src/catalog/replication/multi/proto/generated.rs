@@ -123,6 +123,9 @@ pub struct MutateRequest {
     /// Otherwise W before it was capped at the number of replicas that the coordinator knows.
     #[prost(uint32, tag = "17")]
     pub uncapped_acks: u32,
+    /// The limits of siblings and of the elements of a set do not apply.
+    #[prost(bool, tag = "18")]
+    pub is_restore: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MutateReply {
