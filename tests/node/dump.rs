@@ -186,21 +186,47 @@ fn a_leader_zone_that_the_target_lacks_is_restored_with_a_warning() {
 }
 
 #[test]
-fn a_dump_warns_of_a_set_that_merges_have_taken_beyond_the_limit() {
-    let plan = Plan::new();
-    let nodes = start_all(&plan);
-    let options = "replication = 'multi', write_quorum = 'one', read_quorum = 'one'";
-    done(psql(&nodes[0], &format!("CREATE TABLE tags (k int PRIMARY KEY, s orset, few gset) WITH ({options})")));
+fn sets_and_siblings_that_merges_have_taken_beyond_the_limit_are_restored() {
+    let (folder, plan) = (Folder::new(), Plan::new());
+    let (single, nodes) = (folder.start(), start_all(&plan));
+    let options = "replication = 'multi', write_quorum = 'one', read_quorum = 'one', partitions = 1";
+    let schema = format!(
+        "CREATE TABLE tags (k int PRIMARY KEY, s orset, few gset) WITH ({options});
+        CREATE TABLE carts (k int PRIMARY KEY, n int) WITH ({options}, conflict = 'vector');
+        INSERT INTO carts VALUES (1, 0); CREATE DATABASE other; SET distdb.read_quorum = 'all'; SELECT _context FROM carts"
+    );
+    let context = done(psql(&nodes[0], &schema));
     post(&nodes[0], "/nodes/node1/replication", json!({ "paused": true }));
     for (number, node) in nodes[..2].iter().enumerate() {
         let elements = format!("array_agg('{number}:' || n) FROM generate_series(1, 5001) n");
-        done(psql(node, &format!("INSERT INTO tags (k, s) SELECT 1, {elements}")));
+        let sibling = format!("UPDATE carts SET n = 1, _context = '{}';", context.trim());
+        done(psql(node, &format!("{} INSERT INTO tags (k, s) SELECT 1, {elements}", sibling.repeat(51))));
     }
     post(&nodes[0], "/nodes/node1/replication", json!({ "paused": false }));
-    let dumped = dump(&nodes[0], &[]);
-    let warning = "the restore will fail at public.tags, where a row has more than 10000 elements in s;";
-    assert!(dumped.err.contains(warning) && !dumped.err.contains("in few"), "{}", dumped.err);
-    assert!(done(dumped).contains(warning));
+    let script = done(dump(&nodes[0], &[]));
+    let sizes = "SET distdb.read_quorum = 'all'; SELECT cardinality(s), _siblings FROM tags, carts";
+    for (node, database) in [(&single, "distdb"), (&nodes[1], "other")] {
+        done(psql(node, &format!("\\connect {database}\n{script}")));
+        assert_eq!(done(psql(node, &format!("\\connect {database}\n{sizes}"))), "10002|102\n");
+    }
+    assert!(psql(&single, "INSERT INTO tags (k, s) VALUES (1, '{more}')").err.contains("10000 elements at most"));
+}
+
+#[test]
+fn pg_dump_has_the_records_if_there_are_any() {
+    let (folder, plan) = (Folder::new(), Plan::new());
+    let (single, nodes) = (folder.start(), start_all(&plan));
+    assert!(!done(client("pg_dump", &single, &[], "")).contains("kv"));
+    done(psql(&single, "INSERT INTO kv.records VALUES ('greeting', '', 'hello'); CREATE ROLE app LOGIN"));
+    let refused = client("pg_dump", &single, &["-U", "app"], "");
+    assert!(refused.status != 0 && refused.err.contains("permission denied"), "{refused:?}");
+    let script = done(client("pg_dump", &single, &[], ""));
+    done(psql(&nodes[0], &format!("CREATE DATABASE other;\n{script}\n\\connect other\n{script}")));
+    assert_eq!(done(client("pg_dump", &nodes[1], &["--data-only"], "")).matches("\\x68656c6c6f\n").count(), 1);
+    let read =
+        "SELECT encode(value, 'escape') FROM kv.records; SELECT count(*) FROM pg_class WHERE relname = 'records';";
+    // In the database distdb it is still the built-in table, which other clients are not shown.
+    assert_eq!(done(psql(&nodes[2], &format!("{read}\n\\connect other\n{read}"))), "hello\n0\nhello\n1\n");
 }
 
 #[test]

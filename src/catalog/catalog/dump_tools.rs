@@ -14,6 +14,8 @@ use std::collections::BTreeSet;
 /// The setting with the version that a session of `pg_dumpall` is told. No one version serves all: the tool refuses a server that
 /// is newer than itself, and writes the options of memberships only from version 16 on.
 pub const DUMPALL_VERSION: &str = "distdb.dumpall_version";
+/// The setting under which `pg_catalog` lists the built-in `kv.records`. A session of `pg_dump` has it if that table has rows.
+pub const DUMP_RECORDS: &str = "distdb.dump_records";
 /// The setting of a role that stands for a membership with options.
 pub const MEMBERSHIP: &str = "distdb.membership";
 /// The end of the comment on a sequence with ORDER.

@@ -91,6 +91,14 @@ async fn admit_primary_key(
 pub async fn add_key(execution: &mut Execution<'_>, table: &Arc<Table>, key: &KeyDefinition, rows: Rows) -> Result<()> {
     let find = |name: &str| table.column_by_name(name).map(|(position, column)| (position, column.data_type));
     let (positions, include) = keys::positions(key, find)?;
+    // pg_dump adds the key after the rows, but the built-in table of the key-value calls has it from the start.
+    let is_own = key.is_primary && table.primary_key.as_ref().is_some_and(|it| key.name.as_ref() == Some(&it.name));
+    if is_own
+        && table.key_positions().eq(positions.iter().copied())
+        && execution.connection.catalog().is_built_in(table)
+    {
+        return Ok(());
+    }
     let table =
         if key.is_primary { admit_primary_key(execution, table, &positions, rows).await? } else { table.clone() };
     if key.is_primary && !key.deferral.is_deferrable() {

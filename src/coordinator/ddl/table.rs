@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     base::{boxed::boxed, features::Feature, ids::TableId, limits, sqlstate::SqlState},
-    catalog::{Partitioning, SQL_KEYSPACE, Table},
+    catalog::{Catalog, Engine, Partitioning, Replication, SQL_KEYSPACE, Table},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
     sql::{
@@ -18,6 +18,17 @@ use crate::{
     },
 };
 
+/// Whether it is the built-in table of the key-value calls as pg_dump writes it. The target has that already, and the key too.
+fn is_dumped_records(catalog: &Catalog, create: &CreateTable) -> bool {
+    let given = create.columns.iter().map(|it| (&it.name, it.data_type, it.not_null, it.default.is_some()));
+    let is_bare = create.primary_key.is_none() && create.steps.is_empty() && create.parameters.is_empty();
+    let is_bare = is_bare && create.engine == Engine::Lsm && create.placement.replication == Replication::default();
+    catalog.records_table().filter(|table| is_bare && catalog.is_built_in(table)).is_some_and(|table| {
+        let own = table.live_columns().map(|(_, it)| (&it.name, it.data_type, it.not_null, it.default.is_some()));
+        (table.schema, &table.name) == (create.schema, &create.name) && own.eq(given)
+    })
+}
+
 pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -> Result<()> {
     let names = create.columns.iter().map(|column| column.name.as_str());
     if execution.connection.catalog().displaces_records(create.schema, &create.name, names)
@@ -25,6 +36,9 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
     {
         let message = format!("the built-in table of the key-value calls is renamed to \"{name}\"");
         execution.connection.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
+    }
+    if is_dumped_records(&execution.connection.catalog(), create) {
+        return Ok(());
     }
     if execution.connection.catalog().relation(create.schema, &create.name).is_some() {
         if create.if_not_exists {

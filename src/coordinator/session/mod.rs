@@ -7,6 +7,7 @@ pub(crate) mod activity;
 pub mod admit;
 mod after_lock;
 mod cursor;
+mod dumped_records;
 pub(crate) mod ending;
 mod literals;
 mod own_writes;

@@ -68,6 +68,7 @@ async fn run_other(
         Utility::SetTransaction(modes) => {
             warn_outside_block(session, "SET TRANSACTION");
             set_modes(session, "transaction", *modes)?;
+            boxed(super::dumped_records::reveal(&mut session.connection)).await?;
         }
         Utility::SetSnapshot(id) => boxed(set_snapshot(session, id)).await?,
         Utility::SetSessionCharacteristics(modes) => set_modes(session, "default_transaction", *modes)?,

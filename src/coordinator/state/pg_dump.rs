@@ -59,8 +59,7 @@ fn warn_of_tables(connection: &mut Connection) {
         return;
     }
     let message = format!("pg_dump leaves out the replication, partitioning and engine of {}", listed(&names));
-    let mut warning =
-        Error::new(SqlState::WARNING, message).with_hint("distdb dump keeps them, and includes kv.records.");
+    let mut warning = Error::new(SqlState::WARNING, message).with_hint("distdb dump keeps them.");
     if has_multi {
         warning = warning
             .with_detail("Multi-leader tables lose their CRDT types and siblings, and are read outside the snapshot.");

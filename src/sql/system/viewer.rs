@@ -8,7 +8,8 @@ use crate::{
         value::Value,
     },
     catalog::{
-        Catalog, Extension, Object, Privileges, Routine, Schema, Sequence, Table, UserType, View, dump_tools::DumpTool,
+        Catalog, Extension, Object, Privileges, Routine, Schema, Sequence, Table, UserType, View,
+        dump_tools::{DUMP_RECORDS, DumpTool},
     },
     sql::{deparse::Names, expr::Context, names::quote},
 };
@@ -78,14 +79,21 @@ impl<'a> Viewer<'a> {
     /// Whether a schema is one of [`Viewer::schemas`].
     pub fn has_schema(&self, id: SchemaId) -> bool {
         let schema = self.catalog.schema(id).filter(|schema| schema.database == self.database);
-        schema
-            .is_some_and(|schema| !self.catalog.is_built_in_schema(id) && !self.catalog.is_divergent_ops_schema(schema))
+        schema.is_some_and(|schema| {
+            (!self.catalog.is_built_in_schema(id) || self.has_records())
+                && !self.catalog.is_divergent_ops_schema(schema)
+        })
     }
 
     /// Tables and materialized views.
     pub fn tables(&self) -> impl Iterator<Item = &'a Table> {
         self.listed(self.catalog.tables(), |catalog, oid| catalog.table(TableId(oid)))
-            .filter(|table| self.catalog.is_user_table(table) && self.has_schema(table.schema))
+            .filter(|table| self.catalog.is_user_table(table) || self.catalog.is_built_in(table) && self.has_records())
+            .filter(|table| self.has_schema(table.schema))
+    }
+
+    fn has_records(&self) -> bool {
+        self.context.setting(DUMP_RECORDS).as_deref() == Some("on")
     }
 
     /// Views, materialized or not.
