@@ -1,9 +1,9 @@
-//! Which node and database to connect to: a URL, flags, and the node's own variables and configuration file.
+//! Which node and database to connect to: a URL, flags, libpq's variables, and the node's own variables and configuration file.
 
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
-    cli::login::{DEFAULT_USER, LoginArgs, PasswordSource},
+    cli::login::{DEFAULT_USER, LoginArgs, PasswordSource, variable},
     config::{
         self,
         client_tls::{SslMode, client_config},
@@ -18,6 +18,9 @@ const DEFAULT_DATABASE: &str = "distdb";
 const POSTGRES_PORT: u16 = 5432;
 const POSTGRES_USER: &str = "postgres";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// libpq's variables for parameters of the startup message.
+const PARAMETER_VARIABLES: [(&str, &str); 4] =
+    [("PGOPTIONS", "options"), ("PGAPPNAME", "application_name"), ("PGTZ", "timezone"), ("PGDATESTYLE", "datestyle")];
 
 /// The flags that select a node. They override the parts of a URL.
 #[derive(Args)]
@@ -29,7 +32,7 @@ pub struct TargetArgs {
     /// PostgreSQL port of the node [default: 5433] [env: DISTDB_PG_PORT]
     #[arg(long, short = 'p', value_name = "PORT")]
     pg_port: Option<u16>,
-    /// Database [default: distdb]
+    /// Database [default: distdb] [env: PGDATABASE]
     #[arg(long, short, value_name = "NAME")]
     database: Option<String>,
     #[command(flatten)]
@@ -60,11 +63,11 @@ impl TargetArgs {
     pub fn resolve_source(&self, url: &str, password_file: Option<PathBuf>, program: &str) -> Result<Target> {
         let hinted = |error: Error| error.with_hint("Write the source like postgresql://postgres@db1:5432/shop.");
         let parts = Url::parse(url).map_err(hinted)?;
-        let user = parts.user.unwrap_or_else(|| POSTGRES_USER.into());
+        let user = parts.user.or_else(|| variable("PGUSER")).unwrap_or_else(|| POSTGRES_USER.into());
         let flags = TargetArgs {
             host: Some(parts.host.ok_or_else(|| hinted(invalid("it has no host")))?),
             pg_port: parts.port.or(Some(POSTGRES_PORT)),
-            database: parts.database.or_else(|| Some(user.clone())),
+            database: parts.database.or_else(|| variable("PGDATABASE")).or_else(|| Some(user.clone())),
             login: self.login.for_other_server(user, password_file),
         };
         Ok(Target { may_be_postgres: true, ..flags.resolve(Some(url), program)? })
@@ -77,15 +80,21 @@ impl TargetArgs {
             (Some(host), Some(port)) => (host, port),
             (host, port) => {
                 let config = config::load_some([("host", None), ("listen", None), ("pg_port", None)])?;
-                (host.unwrap_or_else(|| config.client_host().to_string()), port.unwrap_or(config.pg_port))
+                let own_host = config.client_host().to_string();
+                check_defaults(host.is_none().then_some(own_host.as_str()), port.is_none().then_some(config.pg_port))?;
+                (host.unwrap_or(own_host), port.unwrap_or(config.pg_port))
             }
         };
-        if !url.parameters.iter().any(|(name, _)| name == "application_name") {
-            url.parameters.push(("application_name".into(), program.into()));
+        let of_variables = PARAMETER_VARIABLES.into_iter().filter_map(|(origin, name)| Some((name, variable(origin)?)));
+        for (name, value) in of_variables.chain([("application_name", program.to_owned())]) {
+            if url.parameters.iter().all(|(given, _)| given != name) {
+                url.parameters.push((name.into(), value));
+            }
         }
         let (mode, root) = self.login.tls(url.sslmode, url.sslrootcert)?;
         let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         let mode = mode.unwrap_or(if is_loopback { SslMode::Disable } else { SslMode::Prefer });
+        let database = self.database.or(url.database).or_else(|| variable("PGDATABASE"));
         Ok(Target {
             password: Arc::new(self.login.password(url.password)?),
             tls: (mode != SslMode::Disable).then(|| client_config(mode, root.as_deref()).map(Arc::new)).transpose()?,
@@ -93,12 +102,30 @@ impl TargetArgs {
             may_be_postgres: false,
             host,
             port,
-            database: self.database.or(url.database).unwrap_or_else(|| DEFAULT_DATABASE.into()),
-            user: self.login.user.or(url.user).unwrap_or_else(|| DEFAULT_USER.into()),
+            database: database.unwrap_or_else(|| DEFAULT_DATABASE.into()),
+            user: self.login.user.or(url.user).or_else(|| variable("PGUSER")).unwrap_or_else(|| DEFAULT_USER.into()),
             connect_timeout: url.connect_timeout.unwrap_or(CONNECT_TIMEOUT),
             parameters: url.parameters,
         })
     }
+}
+
+/// Refuses the default host and port if libpq's variables name another server. That may be a PostgreSQL, so neither is safe to take.
+fn check_defaults(host: Option<&str>, port: Option<u16>) -> Result<()> {
+    let is_default = |own: &str| variable(own).or_else(|| variable("DISTDB_CONFIG")).is_none();
+    let host = host.filter(|_| is_default("DISTDB_HOST")).map(str::to_owned);
+    let port = port.filter(|_| is_default("DISTDB_PG_PORT")).map(|port| port.to_string());
+    for (name, default) in [("PGHOST", &host), ("PGHOSTADDR", &host), ("PGSERVICE", &host), ("PGPORT", &port)] {
+        if let (Some(value), Some(default)) = (variable(name), default)
+            && value != *default
+            && (value.as_str(), default.as_str()) != ("localhost", "127.0.0.1")
+        {
+            let message = format!("{name} is {value:?}, but this command would use {default}");
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+                .with_hint("Name the node with --host and --pg-port, or with DISTDB_HOST and DISTDB_PG_PORT."));
+        }
+    }
+    Ok(())
 }
 
 impl Target {
