@@ -14,6 +14,7 @@ mod door;
 mod dump;
 mod endpoint;
 mod follow;
+mod formula;
 mod http;
 mod import;
 mod inspect;

@@ -209,7 +209,8 @@ fn sets_and_siblings_that_merges_have_taken_beyond_the_limit_are_restored() {
         done(psql(node, &format!("\\connect {database}\n{script}")));
         assert_eq!(done(psql(node, &format!("\\connect {database}\n{sizes}"))), "10002|102\n");
     }
-    assert!(psql(&single, "INSERT INTO tags (k, s) VALUES (1, '{more}')").err.contains("10000 elements at most"));
+    let too_many = "INSERT INTO tags (k, s) SELECT 2, array_agg(n::text) FROM generate_series(0, 10000) n";
+    assert!(psql(&single, too_many).err.contains("10000 elements at most"));
 }
 
 #[test]

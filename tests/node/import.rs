@@ -48,8 +48,6 @@ fn ordinary_forms() -> Vec<Vec<u8>> {
         format!("# a, b, c, \"d\n#\n{CLEAN}").into(),
         format!("# a, b, c, d\n# {CLEAN}").into(),
         format!("\u{feff}{CLEAN}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        CLEAN.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        CLEAN.chars().map(|character| character as u8).collect(),
         changed(&[(header, "\u{feff}")]),
         changed(&[(header, "\u{feff}ID , Name,BORN,balance\r\n"), ("50\n", "50\r")]),
         changed(&[(",", ";"), ("; ", ", "), ("1234.50", "1.234,50"), ("20.25", "20,25")]),
@@ -94,7 +92,13 @@ fn an_ambiguous_file_stops_and_names_the_flag_that_settles_it() {
     let mut client = node.connect();
     client.batch_execute(PEOPLE).unwrap();
     let cyrillic = b"id,name\n1,\xCF\xF0\xE8\xE2\xE5\xF2 \xEC\xE8\xF0\n";
-    let cases: [(&[u8], &str, &str, &str); 12] = [
+    let cases: [(&[u8], &str, &str, &str); 18] = [
+        (b"id,name\n1,Z\xFCrich\n", "windows-1252", "--encoding windows-1252", "1|Zürich"),
+        (b"i\0d\0\n\x001\0\n\0", "windows-1252", "--encoding utf-16le", "1"),
+        (b"id;name;balance\n1,0;a;52.520\n", "column balance", "--decimal comma", "1|a|52520.00"),
+        (b"id,name,balance\n\"1,0\",a,52.520\n", "column balance", "--decimal comma", "1|a|52520.00"),
+        (b"id,name\n1,\\N\n", "line 2", "--format copy-csv", "1|\\N"),
+        (b"id\tname\n1\tC:\\new\n", "line 2", "--tidy", "1|C:\\new"),
         (b"{\"id\": 1, \"name\": NaN}\n", "line 1, column name", "--null NaN", "1"),
         (b"id,born\n\n1,03/04/1990\n", "line 3, column born", "--date-order dmy", "1|1990-04-03"),
         (b"id,born\n1,04-Mar-65\n", "line 2, column born", "--years-from 1950", "1|1965-03-04"),
@@ -134,7 +138,7 @@ fn a_wrong_file_names_its_line_and_loads_nothing() {
         (b"id,name\n1,a\n2,\"b\n3,c\n", "line 3: the quote of field 2 is never closed"),
         (b"id,name,born\n1,a,\n2,Roe, Bo,\n3,c,\n", "line 3: 4 fields instead of 3"),
         (b"id,name\n1,a\n2", "line 3: 1 field instead of 2"),
-        (b"id,name\n1,\xC3\xA9\n2,\xE9\n", "mixes encodings"),
+        (b"id,name\n1,\xC3\xA9\n2,\xE9\n", "line 3: the text is not valid UTF-8"),
         (b"id,born\n1,31/01/2001\n2,01/31/2001\n", "another order of day and month than \"31/01/2001\" in line 2"),
         (b"id;balance\n1;1,5\n2;1.5\n", "another decimal mark than \"1,5\" in line 2"),
         (b"id,name\n1.5\x1b,a\n", "\"1.5\\u{1b}\" is not a number"),
@@ -209,6 +213,7 @@ fn imports_work_in_a_cluster() {
     let nodes = start_all(&plan);
     check_all_or_nothing(&nodes[1], &nodes[2]);
     check_conflicts_and_rejects(&nodes[1]);
+    check_exports(&nodes[0]);
     check_encodings(&mut nodes[0].connect());
 }
 
@@ -260,6 +265,92 @@ fn a_new_table_keeps_lists_and_leaves_out_comments() {
     let output = distdb(&["import", file.to_str().unwrap(), &url(&node), "--create"], b"");
     assert_eq!(output.out, "imported 2 rows into \"2024_sales\"\n", "{output:?}");
     assert!(distdb(&["import", "-", &url(&node), "--create"], CLEAN.as_bytes()).err.contains("--table"));
+}
+
+/// Each export of one row at a time, and of all: it loads unchanged, or else with the flag that the error names.
+fn check_exports(node: &Node) {
+    let mut client = node.connect();
+    let schema = r#"CREATE TYPE level AS ENUM ('none', 'NA', 'high'); CREATE DOMAIN doc AS jsonb;
+        CREATE TABLE source (n int, t text, e level, b bytea, j doc); CREATE TABLE target (LIKE source);
+        INSERT INTO source VALUES (1, E'a\nb', 'none', '\x5c41', 'null'), (2, 'C:\dir', 'NA', '', '"1"'), (3, '', 'high', '', '1'),
+            (4, '  x', NULL, NULL, NULL), (5, ' ', NULL, NULL, NULL), (6, '\N', 'NA', '', '1'), (7, '"q"', 'NA', '', '1'),
+            (8, '=1+1', 'NA', '', '1'), (9, $$'=1$$, 'NA', '', '1'), (NULL, NULL, NULL, NULL, NULL), (NULL, '-', NULL, NULL, NULL)"#;
+    client.batch_execute(schema).unwrap();
+    let first = "n = 1 OR n IS NULL".to_owned();
+    for filter in (2..10).map(|n| format!("n = {n}")).chain([first, "true".into()]) {
+        let query = format!("SELECT * FROM source WHERE {filter} ORDER BY n");
+        for (statement, flag) in [
+            (format!("COPY ({query}) TO STDOUT"), "--format copy-text"),
+            (format!("COPY ({query}) TO STDOUT (HEADER)"), "--format copy-text"),
+            (format!("COPY ({query}) TO STDOUT (FORMAT csv, HEADER)"), "--format copy-csv"),
+            (query.clone(), "--format distdb-csv"),
+        ] {
+            let file = distdb(&["sql", &url(node), "--csv", "-c", &statement], b"").out;
+            let mut output = import(node, "target", "", &file);
+            if output.status != 0 {
+                assert!(output.err.contains("--format "), "{file}{output:?}");
+                output = import(node, "target", flag, &file);
+            }
+            let expected = rows(&mut client, &format!("SELECT s::text FROM ({query}) s ORDER BY 1"));
+            assert_eq!(rows(&mut client, "SELECT target::text FROM target ORDER BY 1"), expected, "{file}{output:?}");
+            client.batch_execute("DELETE FROM target").unwrap();
+        }
+    }
+}
+
+#[test]
+fn exports_are_read_back_unchanged() {
+    let folder = Folder::new();
+    check_exports(&folder.start());
+}
+
+#[test]
+fn a_new_table_is_not_guessed() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let uuid = "6ba7b810-9dad-11d1-80b4-00c04fd430c8";
+    let (typed, as_loaded) = (format!("{uuid},true\n"), format!("{uuid}|t"));
+    // Without a flag the file loads at once.
+    for (data, flags, loaded) in [
+        ("a@x.org,Ann\nb@x.org,Bo\n", "--no-header", "a@x.org|Ann b@x.org|Bo"),
+        (typed.as_str(), "--no-header", as_loaded.as_str()),
+        ("A-1,t\nB-22,f\n", "--no-header", "A-1|t B-22|f"),
+        ("Ann,Rome\nBo,Rome\n", "--no-header", "Ann|Rome Bo|Rome"),
+        ("Name,Mail\nAnn,a@x.org\n", "", "Ann|a@x.org"),
+        ("id,n\n1,\"10,100,200\"\n", "--type n=text", "1|10,100,200"),
+        ("id,n\n1,555.123.456\n", "--type n=text", "1|555.123.456"),
+        ("id,n\n1,\"1,250\"\n", "--decimal comma", "1|1.250"),
+        ("n,price\n\"1,250\",9.90\n\"2,000,000\",1\n", "", "1250|9.90 2000000|1"),
+        ("n\n1\n12e3\n", "", "1 12e3"),
+        ("a,b\n31.01.2001,03/04/2001\n", "--date-order mdy --type a=text", "31.01.2001|2001-03-04"),
+        ("a,b\n1, x\n,\n", "--tidy", "1|x"),
+        ("a,b\r\n1, x\r\n,\r\n", "", "1| x"),
+        ("a,b\nx,y\na,b\n", "--format copy-csv", "a|b x|y"),
+        ("a\tb\r\n1\tC:\\new\r\n", "", "1|C:\\new"),
+    ] {
+        if let Some(flag) = flags.split(' ').next().filter(|flag| !flag.is_empty()) {
+            let output = import(&node, "t", "--create", data);
+            assert!(output.status == 1 && output.err.contains(flag), "{data}: {output:?}");
+        }
+        let output = import(&node, "t", &format!("--create {flags}"), data);
+        assert_eq!(output.status, 0, "{data}: {output:?}");
+        assert_eq!(rows(&mut client, "SELECT * FROM t ORDER BY 1").join(" "), loaded);
+        client.batch_execute("DROP TABLE t").unwrap();
+    }
+}
+
+#[test]
+fn json_keeps_labels_and_stops_at_a_misspelt_key() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute("CREATE TYPE level AS ENUM ('none'); CREATE TABLE t (id int, name level)").unwrap();
+    let data = "{\"id\": 1, \"name\": \"none\"}\n{\"id\": 3, \"nmae\": \"c\"}\n";
+    let output = import(&node, "t", "", data);
+    assert!(output.status == 1 && output.err.contains("line 2") && output.err.contains("--map 'nmae='"), "{output:?}");
+    assert_eq!(import(&node, "t", "--map nmae=", data).status, 0);
+    assert_eq!(rows(&mut client, "SELECT concat_ws('|', id, name) FROM t ORDER BY 1"), ["1|none", "3"]);
 }
 
 #[test]

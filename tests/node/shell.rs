@@ -154,15 +154,44 @@ fn stored_text_stays_text() {
     let table = "CREATE TABLE \"t\x1b\" (\"c\x1b\" text PRIMARY KEY); INSERT INTO \"t\x1b\" VALUES (E'=1\x1b[2J\\r')";
     node.connect().batch_execute(table).unwrap();
     let script = "SELECT * FROM \"t\x1b\";\n\\dt\n\\di\n\\d \"t\x1b\"\nSELECT \"c\x1b\"::int FROM \"t\x1b\";";
-    for format in ["table", "expanded", "csv"] {
+    for format in ["table", "expanded"] {
         let output = sql(&node, &["--format", format], script);
         for text in [&output.out, &output.err] {
             assert!(text.contains("=1\\u{1b}[2J\\r") && !text.contains(['\x1b', '\r']), "{output:?}");
         }
     }
-    let query = "SELECT '=1+1', -1, interval '-1 day', '@a' AS \"+\"";
-    assert_eq!(sql(&node, &["--csv"], query).out, "?column?,?column?,interval,'+\n'=1+1,-1,-1 days,'@a\n");
+    let query = "SELECT '=1+1', -1, interval '-1 day', '@f(1)' AS \"+A1\"";
+    assert_eq!(sql(&node, &["--csv"], query).out, "?column?,?column?,interval,'+A1\n'=1+1,-1,-1 days,'@f(1)\n");
+    let line = |text: &str| sql(&node, &["--csv", "-t"], &format!("SELECT $${text}$$")).out;
+    for text in ["+A1", "-1+A1", "-2+3", "-cmd|' /c x'!A0", "+SUM (A1)", "＝1", "'=1"] {
+        assert_eq!(line(text), format!("'{text}\n"));
+    }
+    for text in ["+44 20 7946 0000", "+1 (555) 123-4567", "-5 °C", "@name", "- done!", "=", "a\u{2067}\x1b"] {
+        assert_eq!(line(text), format!("{text}\n"));
+    }
     assert_eq!(sql(&node, &["--csv", "--raw", "-t"], script).out.lines().next(), Some("\"=1\x1b[2J\r\""));
+}
+
+#[test]
+fn the_variables_of_libpq_count() {
+    let folder = Folder::new();
+    let node = folder.start();
+    node.connect().batch_execute("CREATE ROLE ann LOGIN").unwrap();
+    node.connect().batch_execute("CREATE DATABASE shop").unwrap();
+    let run = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_distdb"));
+        command.envs([("PGDATABASE", "shop"), ("PGUSER", "ann"), ("PGOPTIONS", "-c search_path=a")]);
+        command.env("PGPORT", node.pg_port.to_string());
+        command.args(["sql", "-t", "--csv", "-c", "SELECT current_database(), user, current_setting('search_path')"]);
+        finish(command.args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+    };
+    assert_eq!(run(&["-p", &node.pg_port.to_string()]).out, "shop,ann,a\n");
+    assert_eq!(run(&[&format!("{}?options=-csearch_path%3Db", url(&node)), "-U", "distdb"]).out, "distdb,distdb,b\n");
+    let refused = run(&[]);
+    assert!(
+        refused.status != 0 && refused.err.contains("PGPORT is") && refused.err.contains("--pg-port"),
+        "{refused:?}"
+    );
 }
 
 #[test]

@@ -18,7 +18,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 pub const LONG_ABOUT: &str = "\
 Print a database as SQL, from which psql restores it into an empty database of distdb.
 
-Unlike pg_dump, it keeps replication modes, partitioning, CRDT columns, siblings and key-value records. Rows are read at one \
+Unlike pg_dump, it keeps replication modes, partitioning, CRDT columns and siblings. Rows are read at one \
 snapshot, except those of multi-leader tables, which have none. Reads and writes go on meanwhile. Warnings on standard error \
 name what is left out. The restore of a dump that was cut off ends with an error.
 

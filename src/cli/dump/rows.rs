@@ -9,7 +9,7 @@ use crate::{
         sqlstate::SqlState,
         types::TypeKind,
     },
-    cli::pg::{Column, Connection, Event, literal},
+    cli::pg::{Column, Connection, Event, copy_text, literal},
 };
 
 /// Runs the query of a step, and writes each row as it arrives.
@@ -21,7 +21,11 @@ pub fn copy(connection: &mut Connection, step: &Step, script: &mut Script) -> Re
             Event::CopyData(data) => script.copy_data(&step.statement, &data)?,
             Event::Columns(all) => columns = all.into_iter().skip(1).collect(),
             Event::Row(row) => match row.split_first().ok_or_else(other_release)? {
-                (None, values) => script.copy_data(&step.statement, copy_line(values).as_bytes())?,
+                (None, values) => {
+                    let mut line = Vec::new();
+                    copy_text::write_row(values, &mut line);
+                    script.copy_data(&step.statement, &line)?;
+                }
                 (Some(versions), _) => siblings(versions, &columns, script)?,
             },
             Event::Notice(it) => notice = Some(it.body),
@@ -37,13 +41,6 @@ pub fn copy(connection: &mut Connection, step: &Step, script: &mut Script) -> Re
     }
     script.end_table()?;
     notice.map_or(Ok(()), |notice| script.warn(notice.message()))
-}
-
-fn copy_line(values: &[Option<String>]) -> String {
-    let escaped =
-        |text: &str| text.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t");
-    Vec::from_iter(values.iter().map(|value| value.as_deref().map_or_else(|| "\\N".to_owned(), escaped))).join("\t")
-        + "\n"
 }
 
 /// Writes the oldest first, so that the restored row shows the same one.

@@ -6,7 +6,7 @@ use super::{
     Notes,
     convert::{BAD_VALUE, Converter},
     load::{Load, read_again},
-    options::{OnConflict, Options},
+    options::OnConflict,
     record::{Place, Record, Syntax},
     refusal,
     rejects::Rejects,
@@ -54,7 +54,6 @@ struct Row {
 /// One pass over the file.
 pub struct Batches<'a> {
     load: &'a Load<'a>,
-    options: &'a Options,
     scope: Scope,
     rejects: Option<&'a mut Rejects>,
     header: String,
@@ -67,28 +66,13 @@ pub struct Batches<'a> {
 }
 
 impl<'a> Batches<'a> {
-    pub fn new(
-        load: &'a Load<'a>,
-        options: &'a Options,
-        scope: Scope,
-        rejects: Option<&'a mut Rejects>,
-    ) -> Result<Batches<'a>> {
-        let (conflict_clause, counts) = (conflict_clause(load, options, &[])?, Counts::default());
-        Ok(Batches {
-            load,
-            options,
-            scope,
-            rejects,
-            header: String::new(),
-            conflict_clause,
-            counts,
-            accepted: 0,
-            reached: None,
-        })
+    pub fn new(load: &'a Load<'a>, scope: Scope, rejects: Option<&'a mut Rejects>) -> Result<Batches<'a>> {
+        let (header, conflict_clause, counts) = (String::new(), conflict_clause(load, &[])?, Counts::default());
+        Ok(Batches { load, scope, rejects, header, conflict_clause, counts, accepted: 0, reached: None })
     }
 
     pub fn run(&mut self, connection: &mut Connection, notes: &mut Notes) -> Result<Counts> {
-        let (load, mut converter) = (self.load, Converter::new(self.options));
+        let (load, mut converter) = (self.load, Converter::new(self.load.options));
         let mut rows = load.layout.rows(load.source, if self.scope == Scope::Trial { "trying" } else { "loading" });
         let (mut record, mut batch, mut bytes) = (Record::default(), Vec::new(), 0);
         let mut kept_in_batch: Vec<&str> = Vec::new();
@@ -102,7 +86,7 @@ impl<'a> Batches<'a> {
                 Ok(values) => values,
                 Err(error) => Err(error),
             };
-            let kept = kept_columns(load, self.options, &record);
+            let kept = kept_columns(load, &record);
             // Rejected rows keep their order, so the rows before one are sent first.
             if values.is_err()
                 || kept != kept_in_batch
@@ -110,7 +94,7 @@ impl<'a> Batches<'a> {
                 || batch.len() * load.columns.len() >= BATCH_VALUES
             {
                 self.insert(connection, &std::mem::take(&mut batch))?;
-                self.conflict_clause = conflict_clause(load, self.options, &kept)?;
+                self.conflict_clause = conflict_clause(load, &kept)?;
                 (bytes, kept_in_batch) = (0, kept);
             }
             bytes += rows.text().len();
@@ -176,7 +160,7 @@ impl<'a> Batches<'a> {
     }
 
     fn reject(&mut self, text: &str, error: Error) -> Result<()> {
-        if self.options.rejects.is_none() {
+        if self.load.options.rejects.is_none() {
             return Err(error);
         }
         self.counts.rejected += 1;
@@ -202,17 +186,17 @@ fn is_about_a_row(error: &Error) -> bool {
 }
 
 /// The columns that an update leaves alone, because this JSON object lacks their keys.
-fn kept_columns<'a>(load: &Load<'a>, options: &Options, record: &Record) -> Vec<&'a str> {
-    let is_update = options.on_conflict == Some(OnConflict::Update);
+fn kept_columns<'a>(load: &Load<'a>, record: &Record) -> Vec<&'a str> {
+    let is_update = load.options.on_conflict == Some(OnConflict::Update);
     let kept = load.columns.iter().filter(|column| is_update && record.field(column.field).syntax == Syntax::Missing);
     kept.map(|column| column.name.as_str()).collect()
 }
 
-fn conflict_clause(load: &Load, options: &Options, kept: &[&str]) -> Result<String> {
-    let (key, names) = (load.table.key(load.columns, options), || load.columns.iter().map(|column| &column.name));
-    match options.on_conflict {
+fn conflict_clause(load: &Load, kept: &[&str]) -> Result<String> {
+    let (key, names) = (load.table.key(load.columns, load.options), || load.columns.iter().map(|column| &column.name));
+    match load.options.on_conflict {
         None => Ok(String::new()),
-        Some(OnConflict::Skip) if load.table.exists() || !key.is_empty() => Ok("ON CONFLICT DO NOTHING".into()),
+        Some(OnConflict::Skip) if load.table.exists || !key.is_empty() => Ok("ON CONFLICT DO NOTHING".into()),
         Some(_) if key.is_empty() => {
             Err(refusal("--on-conflict: the table has no primary key", "Add one; for a new table, with --primary-key."))
         }

@@ -1,7 +1,7 @@
 //! Assigns the fields of the file to the columns of the table.
 
 use super::{
-    Notes,
+    Input, Notes,
     convert::Conventions,
     layout::Layout,
     options::Options,
@@ -43,15 +43,10 @@ pub fn find<'a>(names: impl Iterator<Item = &'a str> + Clone, wanted: &str) -> O
     })
 }
 
-pub fn assign(
-    layout: &Layout,
-    table: &Table,
-    options: &Options,
-    connection: &mut Connection,
-    notes: &mut Notes,
-) -> Result<Vec<Column>> {
+pub fn assign(input: Input, layout: &Layout, connection: &mut Connection, notes: &mut Notes) -> Result<Vec<Column>> {
+    let Input { table, options, .. } = input;
     let chosen = chosen_names(layout, options)?;
-    let mut columns = if table.exists() { existing(layout, &chosen, table, notes)? } else { new(layout, &chosen) };
+    let mut columns = if table.exists { existing(layout, &chosen, table, notes)? } else { new(layout, &chosen) };
     for (position, column) in columns.iter().enumerate() {
         if let Some(earlier) = columns[..position].iter().find(|earlier| earlier.name == column.name) {
             let (first, second) = (earlier.field + 1, column.field + 1);
@@ -92,12 +87,12 @@ fn chosen_names(layout: &Layout, options: &Options) -> Result<Vec<Option<String>
 }
 
 fn existing(layout: &Layout, chosen: &[Option<String>], table: &Table, notes: &mut Notes) -> Result<Vec<Column>> {
-    let names = || table.columns().iter().map(|(name, _)| name);
+    let names = || table.columns.iter().map(|(name, _)| name);
     let (mut columns, mut extra) = (Vec::new(), Vec::new());
     for (field, (name, chosen)) in layout.names.iter().zip(chosen).enumerate() {
         match (find(names().map(String::as_str), chosen.as_ref().unwrap_or(name)), chosen) {
             (Some(position), _) => {
-                let (name, kind) = &table.columns()[position];
+                let (name, kind) = &table.columns[position];
                 columns.push(Column::new(name.clone(), field, Some(*kind)));
             }
             (None, Some(chosen)) if chosen.is_empty() => {}
@@ -124,6 +119,12 @@ fn existing(layout: &Layout, chosen: &[Option<String>], table: &Table, notes: &m
         notes.push(format!("not in the file, so new rows get the default: {}", list(absent.into_iter())));
     }
     Ok(columns)
+}
+
+/// The fields that go to no column, although no flag says so.
+pub fn extra_fields(layout: &Layout, columns: &[Column], options: &Options) -> Vec<usize> {
+    let chosen = chosen_names(layout, options).unwrap_or_default();
+    (0..chosen.len()).filter(|at| chosen[*at].is_none() && columns.iter().all(|column| column.field != *at)).collect()
 }
 
 /// A name that needs no quotes: `Order No.` becomes `order_no`. `None` if nothing is left.

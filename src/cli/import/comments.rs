@@ -1,11 +1,10 @@
 //! Tells comments at the start of a delimited file from a header that starts with `#`, as NumPy writes it.
 
 use super::{
-    Notes, at_line, columns,
+    Input, Notes, at_line, columns,
     convert::is_missing_word,
     header::{Sample, is_value},
     number::is_special,
-    options::Options,
     source::Source,
     table::Table,
 };
@@ -16,18 +15,11 @@ const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// A sample, and the position of the header in it.
 type Choice = (Sample, Option<usize>);
 
-/// Finds the header below the comments, or in the last of them. `choose` samples the file from a line on. `None` if there are no
-/// comments, or if they may be rows.
-pub fn header_after(
-    source: &Source,
-    first_line: u64,
-    choose: &dyn Fn(u64) -> Result<Choice>,
-    table: &Table,
-    options: &Options,
-    notes: &mut Notes,
-) -> Result<Option<Choice>> {
+/// Finds the header below the comments, or in the last of them. `None` if there are no comments, or if they may be rows.
+pub fn header_after(input: Input, first_line: u64, announced: Option<u8>, notes: &mut Notes) -> Result<Option<Choice>> {
+    let (Input { source, table, options }, choose) = (input, |line| Sample::choose(input, line, announced));
     let (mut lines, mut line, mut last, mut is_prose) = (source.lines("reading"), String::new(), None::<Comment>, true);
-    while !options.no_header && lines.next(&mut line)? {
+    while !options.no_header && !options.is_export() && lines.next(&mut line)? {
         if lines.number < first_line || line.trim().is_empty() {
             continue;
         }
@@ -48,7 +40,7 @@ pub fn header_after(
         }
     }
     let found = choose(number).ok().filter(|(_, header)| is_prose && *header == Some(0));
-    if found.is_some() && !table.exists() {
+    if found.is_some() && !table.exists {
         notes.push(format!("read line {number} as the header, although it starts like a comment (see --skip-lines)"));
     }
     Ok(found)
@@ -74,11 +66,8 @@ pub fn check_header(source: &Source, first_line: u64, sample: &Sample, position:
 
 fn unclear(first_line: u64, line: u64, next: u64) -> Error {
     let message = format!("cannot tell whether this is the header, or a comment above the header in line {next}");
-    at_line(
-        line,
-        message,
-        format!("Give --header if it is the header, or --skip-lines {first_line}-{line} if it is a comment."),
-    )
+    let hint = format!("Give --header if it is the header, or --skip-lines {first_line}-{line} if it is a comment.");
+    at_line(line, message, hint)
 }
 
 /// A line that starts with a comment sign.
@@ -118,7 +107,7 @@ impl Comment {
             return Some(false);
         }
         let is_column =
-            |name: &&str| columns::find(table.columns().iter().map(|(name, _)| name.as_str()), name).is_some();
+            |name: &&str| columns::find(table.columns.iter().map(|(name, _)| name.as_str()), name).is_some();
         let (named, named_by_rival) =
             (fields.iter().copied().filter(is_column).count(), rival.texts().filter(is_column).count());
         if named + named_by_rival > 0 {
@@ -140,7 +129,7 @@ fn has_prose_comma(line: &str, next: &str) -> bool {
 }
 
 /// Whether a field of the record is a word above nothing but numbers and dates.
-fn is_above_values(sample: &Sample, position: usize) -> bool {
+pub fn is_above_values(sample: &Sample, position: usize) -> bool {
     let is_filled = |text: &&str| !text.is_empty() && *text != "\\N" && !is_missing_word(text) && !is_special(text);
     let fields = sample.records[position].texts().enumerate();
     fields.filter(|(_, name)| is_filled(name) && name.contains(char::is_alphabetic)).any(|(field, _)| {

@@ -5,12 +5,12 @@ use super::{
     date::{self, Order, Parts},
     json,
     number::{self, Mark},
-    options::{Epoch, Options},
+    options::{Epoch, Format, Options},
     record::{Field, Syntax},
     refusal, shown,
     table::Kind,
 };
-use crate::{Error, Result, base::sqlstate::SqlState};
+use crate::{Error, Result, base::sqlstate::SqlState, cli::formula};
 use std::borrow::Cow;
 
 /// What people write for "no value". In a text column these are text.
@@ -41,15 +41,15 @@ impl<T> Convention<T> {
 pub struct Conventions {
     pub mark: Option<Convention<Mark>>,
     pub order: Option<Convention<Order>>,
-    /// See [`super::layout::Layout::suggests_decimal_point`].
-    pub suggests_point: bool,
+    /// The decimal mark of the other columns, or else of the format.
+    pub usual_mark: Option<Mark>,
 }
 
 /// Whether the field is NULL in a column of any type.
 pub fn is_null(field: Field, options: &Options) -> bool {
     match field.syntax {
-        Syntax::Missing | Syntax::JsonNull => true,
-        Syntax::Bare if matches!(field.text, "" | "\\N") => true,
+        Syntax::Missing | Syntax::Null => true,
+        Syntax::Bare if field.text.is_empty() || field.text == "\\N" && !options.is_export() => true,
         _ => options.null.iter().any(|null| null == field.text),
     }
 }
@@ -93,10 +93,11 @@ impl<'a> Converter<'a> {
                 let hint = format!("Give --null {text} to read it as NULL.");
                 return Err(invalid(text, "fits only a numeric or floating-point column").with_hint(hint));
             }
+            (Kind::Text, _) if self.options.format == Some(Format::DistdbCsv) => formula::unguarded(field.text).into(),
             (Kind::Text, _) => field.text.into(),
             (Kind::Json, Syntax::JsonString) => serde_json::Value::from(field.text).to_string().into(),
             _ if text.is_empty() => return Ok(None),
-            (Kind::Json, _) => text.into(),
+            (Kind::Json, _) => field.text.into(),
             _ if is_missing_word(text) => {
                 self.missing_words += 1;
                 return Ok(None);
@@ -118,7 +119,7 @@ impl<'a> Converter<'a> {
     fn read_date<'f>(&mut self, text: &'f str, ways: &Conventions) -> Result<Cow<'f, str>> {
         let Some(parts) = Parts::split(text) else { return self.read_serial(text) };
         let mut evident = parts.evident_order();
-        if evident == Some(Order::Ymd) && text.as_bytes().get(4) == Some(&b'-') {
+        if text.split_once('-').is_some_and(|(year, _)| year.len() >= 4 && number::is_digits(year)) {
             return Ok(text.into());
         }
         let years_from = self.options.years_from;
@@ -182,8 +183,11 @@ fn read_number(text: &str, kind: Kind, ways: &Conventions) -> Result<String> {
         (None, None, _) => Err(invalid(text, "is not a number")),
         (_, _, Some(mark)) => Err(mark.contradicted(text, "decimal mark")),
         (Some(point), Some(comma), None) if point != comma => {
-            if ways.suggests_point && (kind == Kind::Integer || !text.contains(',')) {
-                return Ok(point);
+            // The column's type must agree with the usual mark: only an integer gets a thousand times larger.
+            match (ways.usual_mark, text.contains(',') == (kind == Kind::Integer)) {
+                (Some(Mark::Point), true) => return Ok(point),
+                (Some(Mark::Comma), false) => return Ok(comma),
+                _ => {}
             }
             let hint = "Give --decimal point for the first or --decimal comma for the second.";
             Err(refusal(format!("{} could be {point} or {comma}", shown(text)), hint))

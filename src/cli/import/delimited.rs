@@ -1,4 +1,4 @@
-//! Reads records of CSV and TSV.
+//! Reads records of CSV, TSV and COPY's text format.
 //!
 //! The `csv` crate does not fit: it does not tell an empty field (NULL) from `""`, misreads a quote after `, `, and takes an
 //! unclosed quote as a field that runs to the end of the file.
@@ -8,17 +8,19 @@ use super::{
     record::{Record, Syntax},
     source::{Lines, RECORD_BYTES_MAX},
 };
-use crate::Result;
+use crate::{Result, cli::pg::copy_text};
 
 /// As many as a spreadsheet has columns.
 const FIELDS_MAX: usize = 16_384;
-const QUOTE_HINT: &str = "Double a quote inside quotes, or give --no-quotes if quotes have no meaning in this file.";
+const QUOTE_HINT: &str =
+    "Double a quote inside quotes. If quotes have no meaning, give --no-quotes or --format copy-text.";
 
 #[derive(Clone, Copy)]
 pub struct Dialect {
     pub delimiter: u8,
     pub has_quotes: bool,
-    pub keeps_spaces: bool,
+    pub has_escapes: bool,
+    pub trims: bool,
 }
 
 impl Dialect {
@@ -31,14 +33,20 @@ impl Dialect {
         loop {
             let start = record.text.len();
             let rest = line[position..].trim_start_matches(is_padding);
-            if self.has_quotes && rest.starts_with('"') {
+            if self.has_escapes {
+                let unknown = || at_line(record.line, "a backslash starts no escape of COPY", "Check --format.");
+                let (text, length) = copy_text::read_field(&line[position..], delimiter).ok_or_else(unknown)?;
+                record.text.extend(text.as_deref());
+                record.fields.push((start..record.text.len(), text.map_or(Syntax::Null, |_| Syntax::Quoted)));
+                position += length;
+            } else if self.has_quotes && rest.starts_with('"') {
                 position = read_quoted(line.len() - rest.len() + 1, line, lines, record)?;
                 position = line.len() - line[position..].trim_start_matches(is_padding).len();
                 record.fields.push((start..record.text.len(), Syntax::Quoted));
             } else {
                 let rest = &line[position..];
                 let length = memchr::memchr3(self.delimiter, b'\n', b'\r', rest.as_bytes()).unwrap_or(rest.len());
-                record.text.push_str(if self.keeps_spaces { &rest[..length] } else { rest[..length].trim() });
+                record.text.push_str(if self.trims { rest[..length].trim() } else { &rest[..length] });
                 record.fields.push((start..record.text.len(), Syntax::Bare));
                 position += length;
             }

@@ -1,11 +1,13 @@
 //! Finds the separator and the header of a delimited file, from a sample of its first records.
 
 use super::{
-    at_line, columns,
+    Input, at_line, columns,
+    comments::is_above_values,
     date::Parts,
     delimited::Dialect,
     number::{self, Mark},
     options::{Format, Options},
+    profile::other_type,
     record::Record,
     refusal,
     source::Source,
@@ -33,26 +35,23 @@ pub struct Sample {
 
 impl Sample {
     /// The sample of the best dialect, and the position of the header in it. Lines before `first_line` are passed over.
-    pub fn choose(
-        source: &Source,
-        first_line: u64,
-        announced: Option<u8>,
-        table: &Table,
-        options: &Options,
-    ) -> Result<(Sample, Option<usize>)> {
-        let given = options.delimiter.or((options.format == Some(Format::Tsv)).then_some(b'\t')).or(announced);
+    pub fn choose(input: Input, first_line: u64, announced: Option<u8>) -> Result<(Sample, Option<usize>)> {
+        let Input { source, table, options } = input;
+        let has_escapes = options.format == Some(Format::CopyText);
+        let tab = (has_escapes || options.format == Some(Format::Tsv)).then_some(b'\t');
+        let given = options.delimiter.or(tab).or(options.is_export().then_some(b',')).or(announced);
         let mut samples = Vec::new();
         for delimiter in given.map_or(DELIMITERS.to_vec(), |delimiter| vec![delimiter]) {
-            let dialect = Dialect { delimiter, has_quotes: !options.no_quotes, keeps_spaces: options.keep_spaces };
+            let dialect = Dialect { delimiter, has_quotes: !options.no_quotes, has_escapes, trims: false };
             samples.push(Sample::read(source, first_line, dialect)?);
         }
-        let names = table.columns().iter().map(|(name, _)| name).chain(&options.columns);
+        let names = table.columns.iter().map(|(name, _)| name).chain(&options.columns);
         let known: BTreeSet<String> =
             names.chain(options.map.iter().map(|(name, _)| name)).map(|name| columns::key(name)).collect();
         let named =
             samples.iter().enumerate().filter_map(|(index, sample)| Some((sample.named_header(&known)?, index)));
         let named = named.min_by_key(|((matches, _), _)| Reverse(*matches));
-        if let Some(((_, header), index)) = named.filter(|_| table.exists() && !options.no_header) {
+        if let Some(((_, header), index)) = named.filter(|_| table.exists && !options.no_header) {
             return Ok((samples.swap_remove(index), Some(header)));
         }
         let mut sample = most_regular(samples, table)?;
@@ -106,28 +105,55 @@ impl Sample {
         let position = position.unwrap_or(0);
         let record = &self.records[position];
         let is_typed = |(field, text): (usize, &str)| {
-            let names = table.columns().iter().map(|(name, _)| name.as_str());
+            let names = table.columns.iter().map(|(name, _)| name.as_str());
             let column = options.columns.get(field).map_or(Some(field), |name| columns::find(names, name));
-            is_value(text) && column.and_then(|at| table.columns().get(at)).is_some_and(|(_, kind)| *kind != Kind::Text)
+            is_value(text) && column.and_then(|at| table.columns.get(at)).is_some_and(|(_, kind)| *kind != Kind::Text)
         };
-        let cause = match table.exists() {
+        let cause = match table.exists {
             _ if options.no_header => return Ok(None),
             _ if options.header => return Ok(Some(position)),
             true if record.texts().enumerate().any(is_typed) => return Ok(None),
             true => "most of its fields name no column of the table",
-            false if record.texts().any(is_value) => "it has numbers or dates",
+            false if record.texts().any(is_data) => "it has a value such as a number, a date or a mail address",
+            false if self.is_like_rows(position) && !is_above_values(self, position) => "it looks like the rows below",
             false => return Ok(Some(position)),
         };
         let hint = "Give --header or --no-header. --columns names the column for each field.";
         Err(at_line(record.line, format!("cannot tell whether this is a header: {cause}"), hint))
     }
+
+    /// Whether a field of this record comes again in its column, or has the shape of all codes there.
+    fn is_like_rows(&self, position: usize) -> bool {
+        let record = &self.records[position];
+        record.texts().enumerate().filter(|(_, name)| !name.is_empty()).any(|(field, name)| {
+            let rows = self.records[position + 1..].iter().filter(|row| row.text != record.text);
+            let below = Vec::from_iter(rows.map(|row| row.field(field).text.trim()).filter(|text| !text.is_empty()));
+            let is_alike =
+                |own: Vec<char>| !below.is_empty() && below.iter().all(|text| shape(text).as_ref() == Some(&own));
+            below.contains(&name) || shape(name).is_some_and(is_alike)
+        })
+    }
+}
+
+/// `AB-12` and `C-345` have the same shape, and so have `t` and `f`. A word has none.
+fn shape(text: &str) -> Option<Vec<char>> {
+    let class = |it: char| if it.is_alphabetic() { 'a' } else { it.to_digit(10).map_or(it, |_| '9') };
+    let mut shape = Vec::from_iter(text.chars().map(class));
+    shape.dedup();
+    let is_truth = ["t", "f", "y", "n", "yes", "no"].iter().any(|word| word.eq_ignore_ascii_case(text));
+    (is_truth || shape.contains(&'9')).then_some(shape)
+}
+
+fn is_data(text: &str) -> bool {
+    let is_address = text.contains("://") || text.split_once('@').is_some_and(|(_, domain)| domain.contains('.'));
+    is_value(text) || other_type(text).is_some() || is_address || text.starts_with(['{', '\\'])
 }
 
 /// The sample in which most records have the same number of fields.
 fn most_regular(mut samples: Vec<Sample>, table: &Table) -> Result<Sample> {
     let score = |sample: &Sample| match sample.usual {
         (1, _) => (0, false, sample.failure.is_none()),
-        (fields, count) => (count, fields == table.columns().len(), sample.failure.is_none()),
+        (fields, count) => (count, fields == table.columns.len(), sample.failure.is_none()),
     };
     samples.sort_by_key(|sample| Reverse(score(sample)));
     if let [first, second, ..] = &samples[..]

@@ -27,8 +27,8 @@ impl Keys {
     /// not an object.
     pub fn collect(source: &Source, is_array: bool, is_lenient: bool) -> Result<Keys> {
         let (mut lines, mut text, mut keys) = (source.lines("reading the keys"), String::new(), BTreeMap::new());
-        let mut objects = Objects::new(is_array);
-        while let Some(place) = objects.next(&mut lines, &mut text)? {
+        let mut objects = Objects::default();
+        while let Some(place) = objects.next(is_array, &mut lines, &mut text)? {
             let members = match members(&text) {
                 Err(_) if is_lenient => continue,
                 members => members.map_err(|error| place.locate(&error, None))?,
@@ -67,7 +67,7 @@ impl Keys {
             let twice = || refusal(format!("the key {} appears twice", shown(&key)), "Remove one of them.");
             let (position, start) = (*position.ok_or_else(twice)?, record.text.len());
             let syntax = match value {
-                "null" => Syntax::JsonNull,
+                "null" => Syntax::Null,
                 text if text.starts_with('"') => {
                     let string: String = serde_json::from_str(text).map_err(|cause| malformed(&cause))?;
                     record.text.push_str(&string);
@@ -123,7 +123,7 @@ fn malformed(cause: &serde_json::Error) -> crate::Error {
         true => "Each line must be one object; `jq -c .` joins lines.",
         false => "Each line must be one object, without comments, code fences or trailing commas.",
     };
-    refusal(message, format!("{advice} --skip-lines and --rejects leave lines out."))
+    refusal(message, format!("{advice} --skip-lines and --rejects leave lines out. See also --format."))
 }
 
 /// Collects an object's members in their order.

@@ -1,7 +1,7 @@
 //! Where the rows of a file are, and what their fields are called.
 
 use super::{
-    Notes, at_line, comments, counted,
+    Input, Notes, at_line, comments, counted,
     delimited::Dialect,
     header::{Sample, is_value},
     json::Keys,
@@ -9,23 +9,26 @@ use super::{
     options::{Format, Options},
     record::Record,
     refusal,
-    source::{Lines, Source},
+    source::{ENCODING_HINT, Lines, Source},
     table::Table,
 };
 use crate::{Error, Result};
 
-enum Reader {
-    Delimited(Dialect),
-    Json { keys: Keys, is_array: bool },
-}
+/// Different blank rows and repeated headers that are kept for a look.
+const LEFT_OUT_MAX: usize = 100;
 
+#[derive(Default)]
 pub struct Layout {
-    reader: Reader,
+    /// `None` for JSON, which has `keys` and may be one array.
+    pub dialect: Option<Dialect>,
+    keys: Keys,
+    is_array: bool,
     /// One name for each field. It is empty for a field without a name.
     pub names: Vec<String>,
-    has_header: bool,
-    /// A line of dashes below the header.
-    rule_line: Option<u64>,
+    pub has_header: bool,
+    is_export: bool,
+    /// The file has a title, a padded header or Excel's line ends, which no export of a database has.
+    pub is_sheet: bool,
     /// The line that the header starts on, or else the data.
     pub first_line: u64,
     /// Rows may have empty fields after the named ones, up to this number of fields.
@@ -33,21 +36,24 @@ pub struct Layout {
 }
 
 impl Layout {
-    pub fn detect(source: &Source, table: &Table, options: &Options, notes: &mut Notes) -> Result<Layout> {
+    pub fn detect(input: Input, notes: &mut Notes) -> Result<Layout> {
+        let Input { source, options, .. } = input;
         let (mut lines, mut line) = (source.lines("reading"), String::new());
         while line.trim().is_empty() {
             if !lines.next_piece(&mut line)? {
                 return Err(empty_file());
             }
         }
+        if line.contains('\0') && options.encoding.is_none() {
+            return Err(at_line(lines.number, "the text has zero bytes, as UTF-16 has", ENCODING_HINT));
+        }
         // A comment or a code fence says nothing about the format.
         let mut sign = line.clone();
         let first_line = lines.number;
         while ["```", "//", "# "].iter().any(|start| sign.starts_with(start)) && lines.next_piece(&mut sign)? {}
-        let has_csv_flags = options.delimiter.is_some() || options.header || options.no_header || options.no_quotes;
-        let has_csv_flags = has_csv_flags
-            || options.quotes
-            || options.keep_spaces
+        let flags = [options.header, options.no_header, options.quotes, options.no_quotes, options.keep_spaces];
+        let has_csv_flags = flags.contains(&true)
+            || options.delimiter.is_some()
             || options.totals.is_some()
             || !options.columns.is_empty();
         let is_json = starts_like_json(&sign, has_csv_flags);
@@ -62,77 +68,51 @@ impl Layout {
             if names.is_empty() {
                 return Err(refusal("the file has no JSON object with a key", "Check the export that made it."));
             }
-            return Ok(Layout {
-                reader: Reader::Json { keys, is_array },
-                fields_max: names.len(),
-                names,
-                has_header: false,
-                rule_line: None,
-                first_line: 1,
-            });
+            return Ok(Layout { keys, is_array, fields_max: names.len(), names, ..Layout::default() });
         }
         // Excel's way to announce the separator.
         let announced = match line.trim_end_matches(['\r', '\n']).trim_matches('"').to_ascii_lowercase().as_bytes() {
             [b's', b'e', b'p', b'=', delimiter] => Some(*delimiter),
             _ => None,
         };
-        Layout::delimited(source, first_line + u64::from(announced.is_some()), announced, table, options, notes)
+        let first_line = first_line + u64::from(announced.is_some());
+        let mut layout = Layout::delimited(input, first_line, announced, notes)?;
+        // The console ends its lines like Excel, but quotes all names.
+        layout.is_sheet |= line.trim_end_matches('\n').ends_with('\r') && !line.starts_with('"');
+        Ok(layout)
     }
 
-    fn delimited(
-        source: &Source,
-        first_line: u64,
-        announced: Option<u8>,
-        table: &Table,
-        options: &Options,
-        notes: &mut Notes,
-    ) -> Result<Layout> {
-        let choose = |line| Sample::choose(source, line, announced, table, options);
-        let (sample, header) = match comments::header_after(source, first_line, &choose, table, options, notes)? {
-            Some(found) => found,
-            None => choose(first_line)?,
-        };
-        let (names, fields_max, first_line) = match header {
+    fn delimited(input: Input, first_line: u64, announced: Option<u8>, notes: &mut Notes) -> Result<Layout> {
+        let Input { source, table, options } = input;
+        let below_comments = comments::header_after(input, first_line, announced, notes)?;
+        let (sample, header) = below_comments.map_or_else(|| Sample::choose(input, first_line, announced), Ok)?;
+        let (names, fields_max, start) = match header {
             Some(position) => {
                 let record = &sample.records[position];
-                if !table.exists() && !options.header {
+                if !table.exists && !options.header {
                     comments::check_header(source, first_line, &sample, position)?;
                 }
                 check_title(&sample.records[..position], record, first_line, notes)?;
                 let names: Vec<String> = record.texts().take(record.extent()).map(String::from).collect();
                 (names, record.fields.len(), record.line)
             }
-            None => (positional_names(&sample, table, options)?, 0, first_line),
+            None => (positional_names(&sample, table, options)?, 0, announced.map_or(1, |_| first_line)),
         };
         if !options.columns.is_empty() && options.columns.len() != names.len() {
             let message = format!("--columns has {} names for {} fields", options.columns.len(), names.len());
             return Err(refusal(message, "Give a name for each field, and an empty one to leave it out: id,,name."));
         }
-        let below_header = header.and_then(|position| sample.records.get(position + 1)).filter(|_| names.len() > 1);
-        let is_rule = |record: &&Record| record.texts().all(|text| text.trim_matches(['-', '=']).is_empty());
-        let rule_line = below_header.filter(is_rule).map(|record| record.line);
-        notes.extend(rule_line.map(|line| format!("left out line {line}, which has only dashes")));
-        let fields_max = fields_max.max(sample.usual.0).max(names.len());
+        let is_padded = header.is_some_and(|position| sample.records[position].is_padded()) && !options.is_export();
         Ok(Layout {
-            reader: Reader::Delimited(sample.dialect),
-            names,
+            dialect: Some(Dialect { trims: (is_padded || options.tidy) && !options.keep_spaces, ..sample.dialect }),
             has_header: header.is_some(),
-            rule_line,
-            first_line,
-            fields_max,
+            is_export: options.is_export(),
+            is_sheet: is_padded || start > first_line || announced.is_some(),
+            first_line: start,
+            fields_max: fields_max.max(sample.usual.0).max(names.len()),
+            names,
+            ..Layout::default()
         })
-    }
-
-    pub fn is_delimited(&self) -> bool {
-        matches!(self.reader, Reader::Delimited(_))
-    }
-
-    /// The separator, if fields may be quoted.
-    pub fn delimiter_with_quotes(&self) -> Option<char> {
-        match self.reader {
-            Reader::Delimited(Dialect { delimiter, has_quotes: true, .. }) => Some(delimiter.into()),
-            _ => None,
-        }
     }
 
     /// Whether a row may have so many fields.
@@ -142,14 +122,13 @@ impl Layout {
 
     /// Whether the format goes with a decimal point: where the comma is the decimal mark, files have other separators.
     pub fn suggests_decimal_point(&self) -> bool {
-        matches!(self.reader, Reader::Json { .. } | Reader::Delimited(Dialect { delimiter: b',', .. }))
+        self.is_export || self.dialect.is_none_or(|dialect| dialect.delimiter == b',')
     }
 
     pub fn rows<'a>(&'a self, source: &'a Source, activity: &'static str) -> Rows<'a> {
-        let objects = Objects::new(matches!(self.reader, Reader::Json { is_array: true, .. }));
-        let mut lines = source.lines(activity);
-        lines.transcript = self.is_delimited().then(String::new);
-        Rows { layout: self, lines, objects, line: String::new(), header: String::new(), repeated_headers: 0 }
+        let (objects, mut lines) = (Objects::default(), source.lines(activity));
+        lines.transcript = self.dialect.map(|_| String::new());
+        Rows { layout: self, lines, objects, line: String::new(), header: String::new(), left_out: Vec::new() }
     }
 
     /// Refuses invalid JSON, and a row with too few or too many fields, whose values would go to the wrong columns.
@@ -177,40 +156,38 @@ pub struct Rows<'a> {
     line: String,
     /// The header as the file has it, once a row has been read.
     pub header: String,
-    /// Copies of the header that were passed over, as in files that were joined with `cat`.
-    pub repeated_headers: u64,
+    /// Rows that were passed over, one of each form: blank ones, dashes, and the header again, as after `cat`.
+    pub left_out: Vec<Record>,
 }
 
 impl Rows<'_> {
     /// Reads the next row that is not blank. Returns `false` at the end of the file.
     pub fn next(&mut self, record: &mut Record) -> Result<bool> {
-        let Layout { reader, names, has_header, first_line, rule_line, .. } = self.layout;
-        let dialect = match reader {
-            Reader::Delimited(dialect) => dialect,
-            Reader::Json { keys, .. } => {
-                let Some(place) = self.objects.next(&mut self.lines, &mut self.line)? else { return Ok(false) };
-                keys.read(&self.line, place, record);
-                return Ok(true);
-            }
+        let Layout { dialect, keys, is_array, names, has_header, first_line, is_export, .. } = self.layout;
+        let Some(dialect) = dialect else {
+            let place = self.objects.next(*is_array, &mut self.lines, &mut self.line)?;
+            return Ok(place.inspect(|place| keys.read(&self.line, *place, record)).is_some());
         };
         loop {
             self.lines.transcript.iter_mut().for_each(String::clear);
             if !self.lines.next(&mut self.line)? {
                 return Ok(false);
             }
-            if self.lines.number < *first_line || self.line.trim().is_empty() {
+            if self.lines.number < *first_line {
                 continue;
             }
             dialect.read(&mut self.line, &mut self.lines, record)?;
-            let texts = record.texts().map(|text| text.trim_start_matches('\u{feff}'));
+            let is_repeated = record.texts().map(|it| it.trim_start_matches('\u{feff}')).take(names.len()).eq(names);
+            let is_rule = record.line == first_line + 1 && record.text.trim_matches(['-', '=', ' ']).is_empty();
             // With one column, a value may well equal the name.
-            let is_repeated = *has_header && names.len() > 1 && texts.take(names.len()).eq(names);
+            let is_heading = *has_header && names.len() > 1 && (is_rule || is_repeated);
+            let is_new = |other: &Record| other.text != record.text || other.fields != record.fields;
             if *has_header && record.line == *first_line {
                 self.header = self.text().to_owned();
-            } else if is_repeated {
-                self.repeated_headers += 1;
-            } else if Some(record.line) != *rule_line && !record.is_blank() {
+            } else if *is_export || !(is_heading || record.is_blank()) {
                 return Ok(true);
+            } else if self.left_out.len() < LEFT_OUT_MAX && self.left_out.iter().all(is_new) {
+                self.left_out.push(std::mem::take(record));
             }
         }
     }
@@ -239,14 +216,9 @@ fn starts_like_json(line: &str, has_csv_flags: bool) -> bool {
 fn check_title(above: &[Record], header: &Record, first_line: u64, notes: &mut Notes) -> Result<()> {
     let width = header.filled();
     let is_row = |row: &&Record| row.filled() >= width || (2 * row.filled() > width && row.texts().any(is_value));
-    let lines = if header.line == first_line + 1 {
-        first_line.to_string()
-    } else {
-        format!("{first_line}-{}", header.line - 1)
-    };
     if let Some(row) = above.iter().find(is_row) {
         let message = format!("this looks like data, but line {} looks like the header", header.line);
-        let hint = format!("Give --skip-lines {lines} to start at the header, or --no-header to load every line.");
+        let hint = format!("Give --skip-lines {first_line}-{} to start there, or --no-header.", header.line - 1);
         return Err(at_line(row.line, message, hint));
     }
     if header.line > first_line {
@@ -259,9 +231,9 @@ fn check_title(above: &[Record], header: &Record, first_line: u64, notes: &mut N
 fn positional_names(sample: &Sample, table: &Table, options: &Options) -> Result<Vec<String>> {
     let usual = sample.records.iter().filter(|record| record.fields.len() == sample.usual.0);
     let extent = usual.map(Record::extent).max().unwrap_or(0);
-    let names: Vec<String> = match table.exists() {
+    let names: Vec<String> = match table.exists {
         _ if !options.columns.is_empty() => options.columns.clone(),
-        true => table.columns().iter().map(|(name, _)| name.clone()).collect(),
+        true => table.columns.iter().map(|(name, _)| name.clone()).collect(),
         false => vec![String::new(); sample.usual.0],
     };
     if !(extent..=sample.usual.0).contains(&names.len()) {

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     Error, Result,
-    cli::pg::{Connection, Event},
+    cli::pg::{Connection, Event, copy_text},
 };
 use std::borrow::Cow;
 
@@ -25,13 +25,14 @@ pub struct Load<'a> {
     pub layout: &'a Layout,
     pub table: &'a Table,
     pub columns: &'a [Column],
+    pub options: &'a Options,
     /// The number of rows to load, from the survey.
     pub rows: u64,
 }
 
 impl Load<'_> {
     /// Runs the COPY in the connection's open transaction.
-    pub fn run(&self, connection: &mut Connection, options: &Options, notes: &mut Notes) -> Result<()> {
+    pub fn run(&self, connection: &mut Connection, notes: &mut Notes) -> Result<()> {
         let names = name_list(self.columns.iter().map(|column| &column.name));
         connection.start(&format!("COPY {} ({names}) FROM STDIN", self.table.sql_name))?;
         loop {
@@ -41,7 +42,7 @@ impl Load<'_> {
                 _ => {}
             }
         }
-        let mut converter = Converter::new(options);
+        let mut converter = Converter::new(self.options);
         // After an error the connection is closed, which rolls the transaction back.
         self.send(connection, &mut converter)?;
         connection.copy_end(None)?;
@@ -51,8 +52,8 @@ impl Load<'_> {
     }
 
     /// `None` if there is no primary key, or if the file lacks a column of it.
-    pub fn key_columns(&self, options: &Options) -> Option<Vec<Column>> {
-        let key = Some(self.table.key(self.columns, options)).filter(|key| !key.is_empty())?;
+    pub fn key_columns(&self) -> Option<Vec<Column>> {
+        let key = Some(self.table.key(self.columns, self.options)).filter(|key| !key.is_empty())?;
         key.iter().map(|name| self.columns.iter().find(|column| column.name == *name).cloned()).collect()
     }
 
@@ -86,7 +87,8 @@ impl Load<'_> {
         for sent in 1..=self.rows {
             read_again(&mut rows, &mut record)?;
             self.layout.check_shape(&record)?;
-            self.write_row(&record, converter, &mut data)?;
+            let values = self.columns.iter().map(|column| self.value(&record, column, converter));
+            copy_text::write_row(&values.collect::<Result<Vec<_>>>()?, &mut data);
             if data.len() >= CHUNK_BYTES || sent == self.rows {
                 for chunk in data.chunks(CHUNK_BYTES) {
                     if !connection.copy_data(chunk)? {
@@ -96,31 +98,6 @@ impl Load<'_> {
                 data.clear();
             }
         }
-        Ok(())
-    }
-
-    /// Appends one line in COPY's text format.
-    fn write_row(&self, record: &Record, converter: &mut Converter, data: &mut Vec<u8>) -> Result<()> {
-        for (position, column) in self.columns.iter().enumerate() {
-            let value = self.value(record, column, converter)?;
-            if position > 0 {
-                data.push(b'\t');
-            }
-            let Some(value) = value else {
-                data.extend_from_slice(b"\\N");
-                continue;
-            };
-            for byte in value.bytes() {
-                match byte {
-                    b'\\' => data.extend_from_slice(b"\\\\"),
-                    b'\t' => data.extend_from_slice(b"\\t"),
-                    b'\n' => data.extend_from_slice(b"\\n"),
-                    b'\r' => data.extend_from_slice(b"\\r"),
-                    _ => data.push(byte),
-                }
-            }
-        }
-        data.push(b'\n');
         Ok(())
     }
 

@@ -2,9 +2,10 @@
 //!
 //! The file is read several times, so that its size is not limited by memory and evidence at its end counts for its start:
 //!
-//! 1. [`source`] detects the encoding, and [`layout`] the separator and the header.
+//! 1. [`source`] decodes it, and [`layout`] finds the separator and the header.
 //! 2. [`columns`] matches the file's names with the table's.
-//! 3. [`survey`] reads all rows to learn how numbers and dates are written, and the types of a new table.
+//! 3. [`survey`] reads all rows to learn how numbers and dates are written, and the types of a new table. [`export`] checks
+//!    that it does not matter who wrote the file.
 //! 4. [`load`] has [`convert`] rewrite each value in PostgreSQL's syntax, and sends the rows with COPY, or [`batches`] with INSERT.
 //!
 //! Where a value has two readings and nothing in the file decides, the import stops and names the flag that does.
@@ -15,6 +16,7 @@ mod comments;
 mod convert;
 mod date;
 mod delimited;
+mod export;
 mod header;
 mod json;
 mod layout;
@@ -54,7 +56,7 @@ use table::Table;
 pub const LONG_ABOUT: &str = "\
 Load a CSV, TSV, JSON or JSON Lines file into a table. The file may be compressed with gzip.
 
-The encoding, separator, header and the way numbers and dates are written are detected, and columns are matched by
+The separator, the header and the way numbers and dates are written are detected, and columns are matched by
 name. If something is ambiguous, the import stops and names the line and the flag that settles it. A failed import
 loads nothing. Only a multi-leader table is not loaded atomically: the file is checked first, then written in batches.
 
@@ -79,6 +81,14 @@ pub struct Import {
     options: Options,
     #[command(flatten)]
     target: TargetArgs,
+}
+
+/// What every step of an import looks at.
+#[derive(Clone, Copy)]
+struct Input<'a> {
+    source: &'a Source,
+    table: &'a Table,
+    options: &'a Options,
 }
 
 /// What the import decided or left out, for the user to check.
@@ -128,21 +138,21 @@ fn import(
     notes: &mut Notes,
 ) -> Result<Counts> {
     let table = Table::look_up(connection, table, options)?;
-    let source = Source::open(file, options, notes)?;
-    let layout = Layout::detect(&source, &table, options, notes)?;
-    let mut columns = columns::assign(&layout, &table, options, connection, notes)?;
-    let rows = survey::run(&source, &layout, &mut columns, options, notes)?;
-    let load = Load { source: &source, layout: &layout, table: &table, columns: &columns, rows };
-    if options.on_conflict == Some(OnConflict::Skip) && table.exists() && load.key_columns(options).is_none() {
-        notes
-            .push("the file has no primary key of the table, so only another unique key can make it skip a row".into());
+    let source = Source::open(file, options)?;
+    let input = Input { source: &source, table: &table, options };
+    let layout = Layout::detect(input, notes)?;
+    let mut columns = columns::assign(input, &layout, connection, notes)?;
+    let rows = survey::run(input, &layout, &mut columns, notes)?;
+    let load = Load { source: &source, layout: &layout, table: &table, columns: &columns, options, rows };
+    if options.on_conflict == Some(OnConflict::Skip) && table.exists && load.key_columns().is_none() {
+        notes.push("the file has no primary key of the table, so only another unique key can skip a row".into());
     }
     let mut rejects = options.rejects.as_deref().map(Rejects::create).transpose()?;
     if table.is_multi_leader {
-        return multi_leader::load(&load, connection, options, rejects.as_mut(), notes);
+        return multi_leader::load(&load, connection, rejects.as_mut(), notes);
     }
     connection.query("BEGIN")?;
-    if !table.exists() {
+    if !table.exists {
         let definition = table.definition(&columns, options);
         connection.query(&definition)?;
         notes.push(definition);
@@ -152,12 +162,11 @@ fn import(
         connection.query("SET CONSTRAINTS ALL IMMEDIATE")?;
     }
     let outcome = if options.on_conflict.is_some() || rejects.is_some() {
-        Batches::new(&load, options, Scope::Savepoint, rejects.as_mut())
-            .and_then(|mut batches| batches.run(connection, notes))
+        Batches::new(&load, Scope::Savepoint, rejects.as_mut()).and_then(|mut batches| batches.run(connection, notes))
     } else {
-        load.run(connection, options, notes).map(|()| Counts { loaded: rows, ..Counts::default() })
+        load.run(connection, notes).map(|()| Counts { loaded: rows, ..Counts::default() })
     };
-    if outcome.is_err() && !table.exists() {
+    if outcome.is_err() && !table.exists {
         notes.push("rolled back, so the table is not created".into());
     }
     let counts = outcome.inspect_err(|_| rejects.iter().for_each(Rejects::clear))?;

@@ -10,7 +10,6 @@ use crate::{Error, Result};
 /// One pass over the objects of a file.
 #[derive(Default)]
 pub struct Objects {
-    is_array: bool,
     /// A part of a line, of which `used` bytes have been read.
     piece: String,
     used: usize,
@@ -18,13 +17,9 @@ pub struct Objects {
 }
 
 impl Objects {
-    pub fn new(is_array: bool) -> Objects {
-        Objects { is_array, ..Objects::default() }
-    }
-
     /// Puts the next object into `text`, as one line. `None` at the end of the file.
-    pub fn next(&mut self, lines: &mut Lines, text: &mut String) -> Result<Option<Place>> {
-        if self.is_array {
+    pub fn next(&mut self, is_array: bool, lines: &mut Lines, text: &mut String) -> Result<Option<Place>> {
+        if is_array {
             return self.next_element(lines, text);
         }
         while lines.next(text)? {

@@ -11,6 +11,12 @@ pub enum Format {
     Csv,
     /// Fields separated by tabs
     Tsv,
+    /// COPY's text format, which has backslash escapes. Every line is a row
+    CopyText,
+    /// CSV as COPY and psql write it. Every line is a row, and \N is text
+    CopyCsv,
+    /// The same as distdb sql and the console write it, with an apostrophe before formulas
+    DistdbCsv,
     /// One JSON object per line
     Jsonl,
     /// One JSON array of objects
@@ -70,7 +76,7 @@ pub struct Options {
     /// The format [default: detected]
     #[arg(long, value_enum, help_heading = "Layout")]
     pub format: Option<Format>,
-    /// The encoding, such as utf-8, utf-16le, windows-1252 or shift_jis [default: detected]
+    /// The encoding, such as windows-1252 or shift_jis, unless the file has a byte order mark [default: utf-8]
     #[arg(long, value_name = "NAME", value_parser = encoding, help_heading = "Layout")]
     pub encoding: Option<&'static Encoding>,
     /// The separator: one character, or tab [default: detected]
@@ -116,9 +122,19 @@ pub struct Options {
     /// A value that means NULL in every column; may be repeated
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, help_heading = "Values")]
     pub null: Vec<String>,
-    /// Keep the spaces around text that is not in quotes
+    /// Keep the spaces around text that is not in quotes, even if the header has some
     #[arg(long, help_heading = "Values")]
     pub keep_spaces: bool,
+    /// The file is from a person or a spreadsheet: trim spaces, leave out blank rows and repeated headers, read \N as NULL
+    #[arg(long, help_heading = "Values")]
+    pub tidy: bool,
+}
+
+impl Options {
+    /// Whether a database has written the file, so that nothing in it is decoration.
+    pub fn is_export(&self) -> bool {
+        matches!(self.format, Some(Format::CopyText | Format::CopyCsv | Format::DistdbCsv))
+    }
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {

@@ -15,15 +15,20 @@ pub struct Profile {
     /// From the first value that has only one reading.
     pub mark: Option<Convention<Mark>>,
     pub order: Option<Convention<Order>>,
+    /// Whether periods separate the parts of its dates.
+    pub has_periods: bool,
+    pub signs: super::export::Signs,
     /// Values, without those that mean "no value".
     values: u64,
     numbers: u64,
     dates: u64,
-    booleans: u64,
-    uuids: u64,
-    times: u64,
-    /// The first number that could also be a list, by the decimal mark that reads it: `1,234` and `1,2`.
-    lists: [Option<String>; 2],
+    /// The first [`other_type`], and how many values have it.
+    other: Option<&'static str>,
+    others: u64,
+    /// The first number that could also be a list, such as `1,2`.
+    list: Option<String>,
+    /// The first one that could also be a list or a code if the column has no fractions: `100,200` or `555.123.456`.
+    grouped: Option<String>,
     /// Whether a number with a comma is hardly a list, such as `1.234,5` or `3,05`.
     has_formatted_number: bool,
     has_json: bool,
@@ -57,12 +62,8 @@ impl Profile {
             self.numbers += 1;
         } else if !is_list(text) && self.observe_date(text, line) {
             self.dates += 1;
-        } else if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") {
-            self.booleans += 1;
-        } else if text.len() == Hyphenated::LENGTH && Uuid::try_parse(text).is_ok() {
-            self.uuids += 1;
-        } else if date::is_time(text) {
-            self.times += 1;
+        } else if other_type(text).is_some_and(|name| *self.other.get_or_insert(name) == name) {
+            self.others += 1;
         } else if self.first_text.is_none() {
             self.first_text = Some(place(text, line));
         }
@@ -87,7 +88,7 @@ impl Profile {
         let text = field.text.trim();
         let is_code = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..])
             || field.syntax != Syntax::JsonValue
-                && text.split_once('E').is_some_and(|(a, b)| number::is_digits(a) && number::is_digits(b))
+                && text.split_once(['E', 'e']).is_some_and(|(a, b)| number::is_digits(a) && number::is_digits(b))
             || (text.contains(' ') || text.matches('.').count() == 3) && !text.contains(',');
         if is_code || text.len() <= 18 && number::is_digits(text) {
             return !is_code;
@@ -104,7 +105,12 @@ impl Profile {
         if is_number && text.contains(',') {
             let is_padded = text.split(',').skip(1).any(|part| part.len() > 1 && part.starts_with('0'));
             self.has_formatted_number |= is_padded || text.contains(['.', ' ', '\u{a0}', '\u{202f}']);
-            self.lists[usize::from(readings[0].is_none())].get_or_insert_with(|| place(text, line));
+        }
+        let has_groups = text.matches('.').count() > 1 || readings[0].is_some() && text.contains(',');
+        if is_number && has_groups && text.len() >= "100,200".len() {
+            self.grouped.get_or_insert_with(|| place(text, line));
+        } else if is_number && readings[0].is_none() {
+            self.list.get_or_insert_with(|| place(text, line));
         }
         is_number
     }
@@ -112,19 +118,17 @@ impl Profile {
     /// Decides whether values such as `1,2` are numbers, and returns what to say about the column. They are not where the format
     /// goes with a decimal point.
     pub fn settle_commas(&mut self, suggests_point: bool) -> Option<String> {
-        if self.kind() != Kind::Number || self.has_formatted_number {
-            return None;
+        let value = self.list.clone().filter(|_| self.kind() == Kind::Number && !self.has_formatted_number)?;
+        if !suggests_point {
+            return Some(format!("has numbers with a decimal comma, such as {value} (see --type)"));
         }
-        match &self.lists {
-            [_, Some(value)] if suggests_point => {
-                self.numbers = 0;
-                Some(format!("is text, because {value} could be a list; give --decimal comma if it is a number"))
-            }
-            [_, Some(value)] => Some(format!("has numbers with a decimal comma, such as {value} (see --type)")),
-            [value, None] => {
-                value.as_ref().map(|value| format!("has numbers, although {value} could be a list (see --type)"))
-            }
-        }
+        self.numbers = 0;
+        Some(format!("is text, because {value} could be a list; give --decimal comma if it is a number"))
+    }
+
+    /// A value that may be no number, although it reads as a whole one.
+    pub fn doubtful_integer(&self) -> Option<&str> {
+        self.grouped.as_deref().filter(|_| !self.has_formatted_number)
     }
 
     /// Returns whether the value is a date, perhaps with a time.
@@ -141,6 +145,7 @@ impl Profile {
         if self.order.is_none() && !parts.has_short_year() {
             self.order = choice.map(|choice| Convention { choice, reason: place(text, line) });
         }
+        self.has_periods |= parts.has_periods;
         self.has_time |= !parts.time.is_empty();
         self.has_zone |= parts.time.contains(['Z', '+', '-', 'U', 'G']);
         let is_in_time = |character: char| character.is_ascii_digit() || ":.+- ZAPMapmUTCG".contains(character);
@@ -154,22 +159,21 @@ impl Profile {
             0 => Kind::Text,
             all if all == self.numbers => Kind::Number,
             all if all == self.dates => Kind::Date,
-            all if [self.booleans, self.uuids, self.times].contains(&all) => Kind::Other,
+            all if all == self.others => Kind::Other,
             _ => Kind::Text,
         }
     }
 
     /// The exact type, which for numbers depends on the decimal mark.
-    pub fn data_type(&self, mark: Mark) -> (Kind, &'static str) {
+    pub fn data_type(&self, mark: Option<Mark>) -> (Kind, &'static str) {
+        let has_fraction = |with: Mark| self.is_fractional[with as usize] && mark.is_none_or(|mark| mark == with);
         match self.kind() {
-            Kind::Number if self.is_fractional[usize::from(mark == Mark::Comma)] => (Kind::Number, "numeric"),
+            Kind::Number if has_fraction(Mark::Point) || has_fraction(Mark::Comma) => (Kind::Number, "numeric"),
             Kind::Number => (Kind::Integer, "bigint"),
             Kind::Date if self.has_zone => (Kind::Date, "timestamptz"),
             Kind::Date => (Kind::Date, if self.has_time { "timestamp" } else { "date" }),
             Kind::Json => (Kind::Json, "jsonb"),
-            Kind::Other if self.uuids > 0 => (Kind::Other, "uuid"),
-            Kind::Other if self.times > 0 => (Kind::Other, "time"),
-            Kind::Other => (Kind::Other, "boolean"),
+            Kind::Other => (Kind::Other, self.other.unwrap_or_default()),
             _ => (Kind::Text, "text"),
         }
     }
@@ -177,6 +181,15 @@ impl Profile {
     /// The value that makes a column text although most of it is numbers or dates.
     pub fn outlier(&self) -> Option<&str> {
         self.first_text.as_deref().filter(|_| !self.has_json && 2 * self.numbers.max(self.dates) > self.values)
+    }
+}
+
+/// The type of a value that is no number, date or text.
+pub fn other_type(text: &str) -> Option<&'static str> {
+    match text {
+        _ if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") => Some("boolean"),
+        _ if text.len() == Hyphenated::LENGTH && Uuid::try_parse(text).is_ok() => Some("uuid"),
+        _ => date::is_time(text).then_some("time"),
     }
 }
 

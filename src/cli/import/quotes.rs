@@ -6,12 +6,12 @@
 use super::{
     Notes, at_line,
     columns::Column,
-    convert::is_missing_word,
+    convert::{is_missing_word, is_null},
     header::is_value,
     layout::Layout,
     number::is_special,
     options::{Format, Options},
-    record::{Record, Syntax},
+    record::{Field, Record, Syntax},
     table::Kind,
 };
 use crate::{Error, Result};
@@ -36,8 +36,7 @@ struct Suspect {
 pub struct QuoteCheck<'a> {
     layout: &'a Layout,
     delimiter: char,
-    /// The texts of `--null`.
-    nulls: &'a [String],
+    options: &'a Options,
     suspects: Vec<Suspect>,
     /// Some row has all its fields in quotes, has a doubled quote in a quoted field, or needs its quotes and is no suspect.
     are_quotes_meant: bool,
@@ -46,9 +45,9 @@ pub struct QuoteCheck<'a> {
 impl<'a> QuoteCheck<'a> {
     /// `None` if the format or a flag has decided.
     pub fn new(layout: &'a Layout, options: &'a Options) -> Option<QuoteCheck<'a>> {
-        let is_decided = options.quotes || options.format == Some(Format::Csv);
-        let delimiter = layout.delimiter_with_quotes().filter(|_| !is_decided)?;
-        Some(QuoteCheck { layout, delimiter, nulls: &options.null, suspects: Vec::new(), are_quotes_meant: false })
+        let is_decided = options.quotes || options.format == Some(Format::Csv) || options.is_export();
+        let delimiter = layout.dialect.filter(|dialect| dialect.has_quotes && !is_decided)?.delimiter.into();
+        Some(QuoteCheck { layout, delimiter, options, suspects: Vec::new(), are_quotes_meant: false })
     }
 
     /// Takes a record with its text in the file.
@@ -67,12 +66,10 @@ impl<'a> QuoteCheck<'a> {
             || quoted == record.fields.len()
             || fields.any(|field| field.syntax == Syntax::Quoted && field.text.contains('"'))
             || suspect.is_none() && !lines_of(text).all(|line| self.is_whole(line));
-        if let Some(suspect) = suspect
-            && self.suspects.len() < SUSPECTS_MAX
-            && !self.suspects.iter().any(|other| other.covers(&suspect))
-        {
-            self.suspects.push(suspect);
-        }
+        let is_new =
+            |new: &Suspect| self.suspects.iter().all(|old| old.rows < new.rows || old.text_fields != new.text_fields);
+        let suspect = suspect.filter(|it| self.suspects.len() < SUSPECTS_MAX && is_new(it));
+        self.suspects.extend(suspect);
         Ok(())
     }
 
@@ -85,18 +82,13 @@ impl<'a> QuoteCheck<'a> {
         let rows_min = if self.delimiter == ',' && typed().next().is_none() { COMMA_ROWS_MIN } else { 2 };
         let is_quoted = |name: &str| name.strip_prefix('"').is_some_and(|rest| rest.ends_with('"'));
         let are_quotes_meant = self.are_quotes_meant || header.split(self.delimiter).map(str::trim).all(is_quoted);
-        let could_be_rows = |suspect: &Suspect| suspect.rows >= rows_min && fits(suspect);
-        let are_quotes_needed = self.suspects.iter().any(|it| it.is_ragged() && !could_be_rows(it));
-        let is_clear = |suspect: &Suspect| !are_quotes_needed || !suspect.is_ragged() && suspect.rows >= COMMA_ROWS_MIN;
-        if !are_quotes_meant && let Some(suspect) = suspects().find(|it| could_be_rows(it) && is_clear(it)) {
+        if !are_quotes_meant && let Some(suspect) = suspects().find(|it| it.rows >= rows_min && fits(it)) {
             return Err(suspect.error());
         }
         let noted = suspects().find(|it| it.rows > 0).or(suspects().next().filter(|_| !are_quotes_meant));
-        if let Some(Suspect { line, lines, .. }) = noted {
-            notes.push(format!(
-                "read {lines} lines from line {line} on as one row with a quoted field (see --no-quotes)"
-            ));
-        }
+        let noted =
+            noted.map(|it| format!("read {} lines from line {} on as one row (see --no-quotes)", it.lines, it.line));
+        notes.extend(noted);
         Ok(())
     }
 
@@ -113,7 +105,7 @@ impl<'a> QuoteCheck<'a> {
 
     /// Whether a column of numbers or dates could take a field.
     fn fits_typed_column(&self, field: &str) -> bool {
-        let is_null = matches!(field, "" | "\\N") || self.nulls.iter().any(|null| null == field);
+        let is_null = is_null(Field { text: field, syntax: Syntax::Bare }, self.options);
         is_null || is_missing_word(field) || is_value(field) || is_special(field)
     }
 
@@ -142,18 +134,6 @@ impl<'a> QuoteCheck<'a> {
 }
 
 impl Suspect {
-    /// Whether a line has the wrong number of fields.
-    fn is_ragged(&self) -> bool {
-        self.rows < self.lines
-    }
-
-    /// Whether a later suspect adds nothing to this one.
-    fn covers(&self, later: &Suspect) -> bool {
-        self.text_fields == later.text_fields
-            && self.is_ragged() == later.is_ragged()
-            && self.rows.min(COMMA_ROWS_MIN) == later.rows.min(COMMA_ROWS_MIN)
-    }
-
     fn error(&self) -> Error {
         let message = format!("this could be one row with line breaks in a quoted field, or {} rows", self.lines);
         at_line(self.line, message, "Give --quotes for the first or --no-quotes for the second.")

@@ -8,12 +8,14 @@ use std::ops::Range;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Syntax {
     Bare,
+    /// In quotes, or in COPY's text format.
     Quoted,
     /// A JSON string, without its quotes and escapes.
     JsonString,
     /// The source text of a JSON number, boolean, array or object.
     JsonValue,
-    JsonNull,
+    /// JSON's `null`, or `\N` in COPY's text format.
+    Null,
     /// A key or field that is absent.
     Missing,
 }
@@ -46,7 +48,7 @@ impl Place {
                 located.with_hint("Correct the element, or set it aside with --rejects FILE.")
             }
             (None, _) => located.with_hint(format!(
-                "Correct the line, or leave it out with --skip-lines {}. See also --rejects and --on-conflict.",
+                "Correct the line, or leave it out with --skip-lines {}. See also --null, --rejects and --on-conflict.",
                 self.line
             )),
             _ => located,
@@ -95,6 +97,14 @@ impl Record {
     /// The number of fields up to the last one that is not empty.
     pub fn extent(&self) -> usize {
         self.texts().zip(1..).filter(|(text, _)| !text.is_empty()).last().map_or(0, |(_, count)| count)
+    }
+
+    /// Whether a field without quotes has white space around it.
+    pub fn is_padded(&self) -> bool {
+        self.fields
+            .iter()
+            .zip(self.texts())
+            .any(|((all, syntax), text)| *syntax == Syntax::Bare && all.len() > text.len())
     }
 
     /// Whether it is an empty line or a row of bare separators. A lone `""` is a value.

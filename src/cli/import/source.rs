@@ -1,15 +1,14 @@
-//! The input file: detects its encoding, and yields its lines as UTF-8 with a progress bar.
+//! The input file: yields its lines as UTF-8, with a progress bar.
 
 #![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "reads the user's file"))]
 
-use super::{Notes, at_line, options::Options, refusal};
+use super::{at_line, options::Options, refusal};
 use crate::{
     Error, Result,
     base::limits::ROW_BYTES_MAX,
     cli::{complain, progress},
 };
-use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use flate2::read::MultiGzDecoder;
 use indicatif::ProgressBar;
 use std::{
@@ -23,7 +22,8 @@ use std::{
 const CHUNK_BYTES: usize = 64 << 10;
 /// Bytes take two hexadecimal digits in a file.
 pub const RECORD_BYTES_MAX: usize = 2 * ROW_BYTES_MAX;
-const SIGNS: &str = "£€–—‘’“”…°§©®\u{a0}";
+pub const ENCODING_HINT: &str =
+    "Name the file's encoding, such as --encoding windows-1252 for Excel's CSV in Western countries, or utf-16le.";
 const GZIP: &[u8] = b"\x1F\x8B";
 /// Files that are not text, by their first bytes, with what to do.
 const SIGNATURES: [(&[u8], &str, &str); 8] = [
@@ -40,17 +40,19 @@ const SIGNATURES: [(&[u8], &str, &str); 8] = [
 /// A file that can be read many times.
 pub struct Source {
     file: File,
+    /// Unless the file has a byte order mark.
     encoding: &'static Encoding,
     skipped: Vec<RangeInclusive<u64>>,
     bar: ProgressBar,
 }
 
 impl Source {
-    pub fn open(path: &Path, options: &Options, notes: &mut Notes) -> Result<Source> {
+    pub fn open(path: &Path, options: &Options) -> Result<Source> {
         let file = open_seekable(path).map_err(unreadable)?;
         let bar = progress::bar("reading");
         bar.set_length(file.metadata().map_err(unreadable)?.len());
-        let mut source = Source { file, encoding: UTF_8, skipped: Vec::new(), bar };
+        let encoding = options.encoding.unwrap_or(UTF_8);
+        let mut source = Source { file, encoding, skipped: options.skip_lines.clone(), bar };
         if source.chunk(0)?.starts_with(GZIP) {
             let hint = "Check the file with gzip -t, and the free space in $TMPDIR.";
             source.decompress().map_err(|cause| refusal(format!("cannot decompress the file: {cause}"), hint))?;
@@ -62,15 +64,6 @@ impl Source {
         if let Some((_, what, hint)) = SIGNATURES.iter().find(|(signature, ..)| start.starts_with(signature)) {
             return Err(refusal(format!("the file is {what}"), *hint));
         }
-        source.encoding = match (Encoding::for_bom(&start), options.encoding) {
-            (Some((marked, _)), Some(given)) if marked != given && (marked == UTF_8 || given != UTF_16LE) => {
-                let message = format!("the file starts with the byte order mark of {}", marked.name());
-                return Err(refusal(message, "Leave out --encoding."));
-            }
-            (Some((encoding, _)), _) | (None, Some(encoding)) => encoding,
-            (None, None) => utf_16(&start).map_or_else(|| source.utf_8_or_western(notes), Ok)?,
-        };
-        source.skipped.clone_from(&options.skip_lines);
         Ok(source)
     }
 
@@ -94,18 +87,8 @@ impl Source {
     pub fn lines(&self, activity: &'static str) -> Lines<'_> {
         self.bar.set_message(activity);
         self.bar.reset();
-        let decoder = self.encoding.new_decoder_with_bom_removal();
-        Lines {
-            source: self,
-            decoder,
-            offset: 0,
-            text: String::new(),
-            used: 0,
-            end: None,
-            number: 0,
-            is_mid_line: false,
-            transcript: None,
-        }
+        let (source, decoder, text) = (self, self.encoding.new_decoder(), String::new());
+        Lines { source, decoder, offset: 0, text, used: 0, end: None, number: 0, is_mid_line: false, transcript: None }
     }
 
     fn chunk(&self, offset: u64) -> Result<Vec<u8>> {
@@ -113,40 +96,6 @@ impl Source {
         let length = self.file.read_at(&mut chunk, offset).map_err(unreadable)?;
         chunk.truncate(length);
         Ok(chunk)
-    }
-
-    /// Only Windows-1252 is chosen without asking, because other legacy encodings cannot be told apart reliably.
-    fn utf_8_or_western(&self, notes: &mut Notes) -> Result<&'static Encoding> {
-        let (mut lines, mut line, mut has_utf_8) = (self.lines("checking the encoding"), String::new(), false);
-        let error = loop {
-            match lines.next_piece(&mut line) {
-                Ok(true) => has_utf_8 |= !line.is_ascii(),
-                Ok(false) => return Ok(UTF_8),
-                Err(error) => break error,
-            }
-        };
-        let Some(End::Malformed(offset)) = lines.end else { return Err(error) };
-        if has_utf_8 {
-            return Err(error.with_hint("Earlier lines are UTF-8, so the file mixes encodings. Correct this line."));
-        }
-        let sample = self.chunk(offset.saturating_sub(256))?;
-        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-        detector.feed(&sample, false);
-        let guess = detector.guess(None, Utf8Detection::Deny);
-        let western = WINDOWS_1252.decode_without_bom_handling(&sample).0;
-        let is_utf_8 = |line: &[u8]| !line.is_ascii() && std::str::from_utf8(line).is_ok();
-        if sample.split(|byte| *byte == b'\n').any(is_utf_8) && guess.is_single_byte() {
-            return Err(error.with_hint("Later lines are UTF-8, so the file mixes encodings. Correct this line."));
-        }
-        // The detector goes by letters, and guesses at random when there are only signs.
-        let has_only_signs = western.chars().all(|character| character.is_ascii() || SIGNS.contains(character));
-        if !(has_only_signs || guess.decode_without_bom_handling(&sample).0 == western) || !looks_western(&western) {
-            let name = if guess == WINDOWS_1252 { "macintosh".into() } else { guess.name().to_lowercase() };
-            return Err(error.with_hint(format!("Name the encoding, such as --encoding {name} or windows-1252.")));
-        }
-        notes
-            .push(format!("line {} is not UTF-8; read the file as Windows-1252 (see --encoding)", lines.next_number()));
-        Ok(WINDOWS_1252)
     }
 }
 
@@ -175,34 +124,11 @@ fn unreadable(cause: io::Error) -> Error {
     Error::io("cannot read the file", cause)
 }
 
-/// UTF-16 without a byte order mark has a zero byte in every ASCII character, always on the same side.
-fn utf_16(start: &[u8]) -> Option<&'static Encoding> {
-    let zeros = |side: usize| start.iter().skip(side).step_by(2).filter(|byte| **byte == 0).count();
-    let is_side = |side: usize| zeros(side) * 8 > start.len() && zeros(side) > 4 * zeros(1 - side);
-    [UTF_16BE, UTF_16LE].into_iter().enumerate().find(|(side, _)| is_side(*side)).map(|(_, encoding)| encoding)
-}
-
-/// Read as Windows-1252, other code pages show control characters, runs of accents, or symbols and capitals inside words.
-fn looks_western(text: &str) -> bool {
-    let characters: Vec<char> = text.chars().collect();
-    characters.windows(3).all(|window| match *window {
-        [_, middle, _] if middle.is_ascii() => true,
-        [_, middle, _] if middle.is_control() => false,
-        [..] if window.iter().all(|character| !character.is_ascii() && character.is_alphabetic()) => false,
-        [before, middle, _] if middle.is_alphabetic() => !(before.is_lowercase() && middle.is_uppercase()),
-        [_, '£', after] => !after.is_alphabetic(),
-        [before, middle, after] => {
-            !(before.is_alphabetic() && after.is_lowercase()) || "’‘´–—…·\u{a0}\u{ad}".contains(middle)
-        }
-        _ => true,
-    })
-}
-
 #[derive(Clone, Copy)]
 enum End {
     Complete,
-    /// The bytes near this offset are not valid in the encoding.
-    Malformed(u64),
+    /// The next bytes are not valid in the encoding.
+    Malformed,
 }
 
 /// One pass over the file. Lines end with LF, CR LF or CR, in any mix.
@@ -271,9 +197,9 @@ impl Lines<'_> {
                     return Err(at_line(self.next_number(), "the line is too long", "A row may have at most 64 MiB."));
                 }
                 ([], Some(End::Complete)) => return Ok(searched),
-                ([], Some(End::Malformed(_))) => {
-                    let message = format!("the text is not valid {}", self.source.encoding.name());
-                    return Err(at_line(self.next_number(), message, "Correct the line, or give another --encoding."));
+                ([], Some(End::Malformed)) => {
+                    let message = format!("the text is not valid {}", self.decoder.encoding().name());
+                    return Err(at_line(self.next_number(), message, ENCODING_HINT));
                 }
                 _ => return Ok(searched + 1),
             }
@@ -290,25 +216,9 @@ impl Lines<'_> {
         self.offset += read as u64;
         self.source.bar.set_position(self.offset);
         self.end = match result {
-            DecoderResult::Malformed(..) => Some(End::Malformed(self.offset)),
+            DecoderResult::Malformed(..) => Some(End::Malformed),
             _ => chunk.is_empty().then_some(End::Complete),
         };
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn other_code_pages_do_not_look_western() {
-        for text in [" Größe, João d’Água ", " £5 – “ok” at 20°C "] {
-            assert!(looks_western(text), "{text}");
-        }
-        // Windows-1251, CP850, Mac Roman and Windows-1250.
-        for text in [" Èâàí ", " K”ln ", " JosŽ ", " £ódz ", " a\u{81} "] {
-            assert!(!looks_western(text), "{text}");
-        }
     }
 }

@@ -1,10 +1,14 @@
 //! The table that is loaded: its columns in the catalog, or the statement that creates it.
 
-use super::{columns::Column, options::Options, refusal};
+use super::{columns::Column, convert::is_missing_word, options::Options, refusal, survey::is_total_label};
 use crate::{
     Result,
     cli::pg::{Connection, Relation, identifier, literal},
 };
+
+/// What [`Kind::of`] takes, of the row `t` of `pg_type`.
+const TYPE_FACTS: &str =
+    "t.typname, t.typcategory, (SELECT string_agg(enumlabel::text, ',') FROM pg_enum WHERE enumtypid = t.oid)";
 
 /// The groups of types whose values are rewritten in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,14 +24,16 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// By the `typname` and `typcategory` of `pg_type`.
-    fn of(name: &str, category: &str) -> Kind {
+    /// A type is `Text` if it has values that would be tidied away in another: empty ones, spaces, or words such as `none`.
+    fn of(name: &str, category: &str, labels: &str) -> Kind {
+        let is_odd = |it: &str| it.is_empty() || it != it.trim() || is_missing_word(it) || is_total_label(it);
         match (name, category) {
             ("int2" | "int4" | "int8", _) => Kind::Integer,
             ("numeric" | "float4" | "float8", _) => Kind::Number,
             ("date" | "timestamp" | "timestamptz", _) => Kind::Date,
             ("json" | "jsonb", _) => Kind::Json,
-            (_, "S") => Kind::Text,
+            (_, "S" | "U" | "V" | "Z") if name != "uuid" => Kind::Text,
+            (_, "E") if labels.split(',').any(is_odd) => Kind::Text,
             (_, "A") => Kind::Array,
             _ => Kind::Other,
         }
@@ -35,11 +41,10 @@ impl Kind {
 
     /// Asks the node about a type that the user named.
     pub fn look_up(connection: &mut Connection, type_name: &str) -> Result<Kind> {
-        let sql = format!("SELECT typname, typcategory FROM pg_type WHERE oid = {}::regtype", literal(type_name));
-        Ok(match connection.query(&sql)?.first().map(Vec::as_slice) {
-            Some([Some(name), Some(category)]) => Kind::of(name, category),
-            _ => Kind::Other,
-        })
+        let sql =
+            format!("SELECT {TYPE_FACTS} FROM pg_type t WHERE oid = pg_basetype({}::regtype)", literal(type_name));
+        let found: Vec<[String; 3]> = connection.texts(&sql)?;
+        Ok(found.first().map_or(Kind::Other, |[name, category, labels]| Kind::of(name, category, labels)))
     }
 }
 
@@ -52,10 +57,13 @@ pub struct Table {
     pub name: String,
     /// The name as it is written in statements.
     pub sql_name: String,
-    /// `None` if the table is to be created.
-    existing: Option<Vec<(String, Kind)>>,
+    pub exists: bool,
+    /// Empty if the table is to be created.
+    pub columns: Vec<(String, Kind)>,
     /// The columns of an existing table's primary key.
     key: Vec<String>,
+    /// Its columns that are NOT NULL.
+    pub required: Vec<String>,
     /// Such a table has no transactions.
     pub is_multi_leader: bool,
     pub is_namespace: bool,
@@ -94,10 +102,10 @@ impl Table {
 
     fn of(connection: &mut Connection, relation: &Relation) -> Result<Table> {
         let attributes = relation.attributes(connection)?;
-        let rows: Vec<[String; 4]> = connection.texts(&format!(
-            "SELECT a.attname, t.typname, t.typcategory, a.attnum = ANY (k.conkey) FROM {attributes} \
-             JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_constraint k ON k.conrelid = {} AND k.contype = 'p' \
-             ORDER BY a.attnum",
+        let rows: Vec<[String; 6]> = connection.texts(&format!(
+            "SELECT a.attname, {TYPE_FACTS}, a.attnum = ANY (k.conkey), a.attnotnull FROM {attributes} \
+             JOIN pg_type t ON t.oid = pg_basetype(a.atttypid) \
+             LEFT JOIN pg_constraint k ON k.conrelid = {} AND k.contype = 'p' ORDER BY a.attnum",
             relation.oid
         ))?;
         let multi = connection.query(&format!("SELECT 1 {} AND replication = 'multi'", relation.placement()))?;
@@ -105,16 +113,14 @@ impl Table {
         table.is_multi_leader = !multi.is_empty();
         table.is_namespace =
             relation.schema == "kv" && rows.iter().take(2).map(|row| row[0].as_str()).eq(NAMESPACE_KEY);
-        let mut columns = Vec::new();
-        for [column, type_name, category, is_key] in rows {
-            let is_bytes = table.is_namespace && type_name == "bytea";
-            table.byte_columns.extend(is_bytes.then(|| column.clone()));
+        for [column, type_name, category, labels, is_key, is_required] in rows {
+            table.byte_columns.extend((table.is_namespace && type_name == "bytea").then(|| column.clone()));
+            table.required.extend((is_required == "t").then(|| column.clone()));
             let is_key = is_key == "t" || table.is_namespace && NAMESPACE_KEY.contains(&column.as_str());
             table.key.extend(is_key.then(|| column.clone()));
-            columns.push((column, if is_bytes { Kind::Text } else { Kind::of(&type_name, &category) }));
+            table.columns.push((column, Kind::of(&type_name, &category, &labels)));
         }
-        table.existing = Some(columns);
-        Ok(table)
+        Ok(Table { exists: true, ..table })
     }
 
     /// The columns of the primary key, which for a new table are those of `--primary-key`.
@@ -124,15 +130,6 @@ impl Table {
             found.map_or(name, |position| &columns[position].name)
         });
         given.chain(&self.key).cloned().collect()
-    }
-
-    pub fn exists(&self) -> bool {
-        self.existing.is_some()
-    }
-
-    /// The columns of an existing table.
-    pub fn columns(&self) -> &[(String, Kind)] {
-        self.existing.as_deref().unwrap_or_default()
     }
 
     /// The CREATE TABLE statement for columns whose types are settled.

@@ -3,6 +3,7 @@
 //! It uses the text format only. The `postgres` crate would bring a second runtime into the binary.
 
 mod connection;
+pub mod copy_text;
 mod relation;
 mod scram;
 mod target;

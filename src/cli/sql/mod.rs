@@ -94,7 +94,9 @@ impl Sql {
         let usual = if width.is_some() && !self.rows_only { Format::Auto } else { Format::Table };
         let format = if self.csv { Format::Csv } else { self.format.unwrap_or(usual) };
         let width = width.or_else(|| variable("COLUMNS")?.parse().ok()).unwrap_or(usize::MAX);
-        let mut shell = Shell::connect(target, Style { format, rows_only: self.rows_only, raw: self.raw, width })?;
+        let style =
+            Style { format, rows_only: self.rows_only, raw: self.raw, is_terminal: io::stdout().is_terminal(), width };
+        let mut shell = Shell::connect(target, style)?;
         shell.timing = self.timing;
         shell.continue_on_error = self.continue_on_error;
         if self.command.is_empty() && self.file.is_empty() {

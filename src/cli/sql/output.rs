@@ -1,10 +1,11 @@
 //! Prints result rows as an aligned table, as one block per row, as CSV or as JSON.
 //!
-//! Stored text stays text: control characters are escaped, and a CSV cell that a spreadsheet would run as a formula gets a
-//! leading apostrophe.
+//! Stored text stays text: control characters are escaped, except in CSV for a file or a program, and a CSV cell that a
+//! spreadsheet would run as a formula gets a leading apostrophe.
 
 use super::json;
 use crate::cli::{
+    formula,
     pg::{Column, Row},
     table::{printable, printable_lines},
 };
@@ -43,6 +44,7 @@ pub struct Style {
     pub format: Format,
     pub rows_only: bool,
     pub raw: bool,
+    pub is_terminal: bool,
     /// Of the screen, for [`Format::Auto`].
     pub width: usize,
 }
@@ -190,9 +192,8 @@ impl Printer {
 
     /// `is_signed` is for types whose text may start with a minus sign and is never a formula.
     fn csv_cell(&self, value: &str, is_signed: bool) -> String {
-        let mut text = if self.style.raw { value.into() } else { printable_lines(value) };
-        let is_formula = value.starts_with(['\t', '\r']) || value.trim_start().starts_with(FORMULA_SIGNS);
-        if is_formula && !is_signed && !self.style.raw {
+        let mut text = if self.style.raw || !self.style.is_terminal { value.into() } else { printable_lines(value) };
+        if !is_signed && !self.style.raw && formula::needs_guard(value) {
             text.insert(0, '\'');
         }
         // Spreadsheets also split at semicolons and tabs, and importers trim what is not quoted. An empty cell is NULL.
@@ -204,16 +205,14 @@ impl Printer {
     }
 }
 
-/// What starts a formula. Some locales also take the full-width forms.
-const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn printed(format: Format, raw: bool, rows: &[[Option<&str>; 2]]) -> String {
         let columns = [("n", 23), ("=t", 25)].map(|(name, type_oid)| Column { name: name.into(), type_oid });
-        let mut printer = Printer::new(Style { format, rows_only: false, raw, width: 80 }, columns.to_vec());
+        let mut printer =
+            Printer::new(Style { format, rows_only: false, raw, is_terminal: true, width: 80 }, columns.to_vec());
         let mut out = Vec::new();
         for row in rows {
             printer.row(&row.iter().map(|value| value.map(String::from)).collect(), &mut out).unwrap();

@@ -22,7 +22,7 @@ use crate::{
 };
 use signal_hook::{consts::SIGINT, flag};
 use std::{
-    io::{self, ErrorKind, IsTerminal, Write},
+    io::{self, ErrorKind, Write},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -88,7 +88,6 @@ pub struct Shell {
     pub edited: Option<String>,
     /// Ctrl-C sets this flag, or ends the process if it is set already.
     interrupt: Arc<AtomicBool>,
-    is_terminal: bool,
     depth: usize,
 }
 
@@ -114,7 +113,6 @@ impl Shell {
             is_interactive: false,
             edited: None,
             interrupt,
-            is_terminal: io::stdout().is_terminal(),
             depth: 0,
         })
     }
@@ -252,7 +250,7 @@ impl Shell {
     fn write_copy_data(&mut self, data: &[u8], file: Option<&mut CopyFile>) -> io::Result<()> {
         match file {
             Some(file) => file.write(data),
-            None if self.style.raw || !self.is_terminal => self.out.write_all(data),
+            None if self.style.raw || !self.style.is_terminal => self.out.write_all(data),
             None => self.out.write_all(printable_lines(&String::from_utf8_lossy(data)).as_bytes()),
         }
     }

@@ -1,8 +1,16 @@
 import { type Rows, cellText, isNumericType } from "./cells";
 import { type Json, isNumber, printJson } from "./json";
 
-/** What a spreadsheet takes as the start of a formula, also after white space and in full-width form. */
-const FORMULA = /^(\s*[=+\-@＝＋－＠]|[\t\r\n])/;
+/**
+ * What a spreadsheet runs: `=`, or another sign before a function, a link, a cell or a calculation. `distdb import` takes the
+ * apostrophe off by the same pattern (`src/cli/formula.rs`).
+ */
+const FORMULA = new RegExp(
+  String.raw`^'*[\s\p{Cc}]*(?:[=＝].` +
+    String.raw`|[-+@－＋＠].*(?:\p{L}[0-9._]{0,20}\s*[(（]|\S![\p{L}0-9$_'"])` +
+    String.raw`|[-+－＋](?:\P{L}*[0-9)]\s*[+*^&]|(?:\P{L}*[-+*/^&(])?\s*\$?[A-Za-z]{1,3}\$?[0-9]+(?:$|[^\p{L}0-9])))`,
+  "su",
+);
 const NUMBER = /^-?\d+(\.\d+)?(e[+-]?\d+)?$/i;
 
 /** Quotes a text. An apostrophe in front keeps a spreadsheet from running it as a formula. */

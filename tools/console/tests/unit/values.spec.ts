@@ -41,8 +41,10 @@ test("CSV quotes text, and tells NULL from the empty string", () => {
 });
 
 test("CSV defuses formulas in values and headers, but leaves numbers alone", () => {
-  for (const text of ["=1+1", "+1", "-1", "@SUM(A1)", "\tx", "\rx", "\n=1", "  =1", "＝1"])
+  for (const text of ["=1+1", "+A1", "-2+3", "@SUM(A1)", "-cmd|' /c x'!A0", "\n=1", "  =1", "＝1", "'=1"])
     expect(field(text)).toBe(`"'${text}"`);
+  for (const text of ["+44 20 7946 0000", "+1 (555) 123-4567", "-5 °C", "@name", "\tx", "- done!", "="])
+    expect(field(text)).toBe(`"${text}"`);
   expect(toCsv({ columns: [{ name: "=a", type: "text" }], rows: [] })).toBe(`"'=a"\r\n`);
   expect([
     field(-1, "integer"),
@@ -50,7 +52,7 @@ test("CSV defuses formulas in values and headers, but leaves numbers alone", () 
     field(parseJson("-9007199254740993"), "bigint"),
     field("a=b"),
   ]).toEqual(["-1", "-1.50", "-9007199254740993", '"a=b"']);
-  expect(field("-Infinity", "double precision")).toBe(`"'-Infinity"`);
+  expect(field("-Infinity", "double precision")).toBe(`"-Infinity"`);
 });
 
 test("the JSON export loses no column with a repeated name", () => {
