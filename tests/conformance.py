@@ -18,6 +18,8 @@ import argparse, os, re, signal, subprocess, sys, tempfile, time
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 SHARED = os.environ.get('CONFORMANCE_SETS', os.path.join(ROOT, '..', 'shared'))
 CACHE = os.path.join(os.environ.get('XDG_CACHE_HOME', os.path.expanduser('~/.cache')), 'distdb-clients')
+# These expect that only ASCII letters have a case. They run on a node with the locale C, whatever `--only` says.
+OF_LOCALE_C = ['pg/strings/duckdb_function_string_caseconvert.slt']
 FILE_LINE = re.compile(r'^(?:ok  |FAIL) (.+): (\d+)/(\d+) \(')
 
 
@@ -60,6 +62,11 @@ def slt_files(folder):
         folders.sort()
         found += [os.path.join(top, name) for name in sorted(files) if name.endswith(('.slt', '.test'))]
     return found
+
+
+def has_locale_c(addresses: str) -> bool:
+    url = 'postgresql://postgres@%s/postgres' % addresses.split(',')[0]
+    return subprocess.check_output(['psql', url, '-XAtc', 'SHOW lc_ctype'], text=True).strip() == 'C'
 
 
 def run_slt(address, listed, update, seconds):
@@ -150,6 +157,8 @@ def main():
     if options.only and not listed:
         sys.exit('no listed file begins with ' + options.only)
     if options.kind == 'slt':
+        listed = [name for name in listed if name not in OF_LOCALE_C]
+        listed += OF_LOCALE_C if has_locale_c(options.address) else []
         passed, run = run_slt(options.address, listed, options.update, seconds)
     else:
         passed, run = run_clients(options.address, listed, seconds)

@@ -52,7 +52,7 @@ class Server:
         return self.run("psql", database, "-XAq", "-v", "ON_ERROR_STOP=1", given=script.encode()).decode()
 
     def recreate(self, database: str) -> None:
-        self.psql("postgres", f"DROP DATABASE IF EXISTS {database}; CREATE DATABASE {database}")
+        self.psql("postgres", f"DROP DATABASE IF EXISTS {database}; CREATE DATABASE {database} LOCALE 'C' TEMPLATE template0")
 
     def clean(self) -> None:
         self.psql("postgres", f"DROP DATABASE IF EXISTS {ORIGINAL}; DROP DATABASE IF EXISTS {COPY}; DROP ROLE IF EXISTS {ROLE}")
