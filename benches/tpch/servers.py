@@ -79,6 +79,10 @@ class Launcher:
             for number, port in enumerate(ports):
                 own = ['--node-id', f'node{number + 1}', '--host', '127.0.0.1']
                 subprocess.run([str(self.distdb), 'cert', 'node', *certs, *own], check=True, capture_output=True)
+                if nodes == 1:
+                    # A cluster of one grows from a single node.
+                    with running(self.node(folder, port, [*own, '--cores', '1'], cpus[0])) as single:
+                        ready(Server(port, single.pid), single, folder / f'{port}.log')
                 processes.append(stack.enter_context(running(self.node(folder, port, own + common, cpus[number % len(cpus)]))))
             servers = [ready(Server(port, each.pid), each, folder / f'{port}.log') for port, each in zip(ports, processes, strict=True)]
             yield servers[0]

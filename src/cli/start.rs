@@ -18,7 +18,7 @@ Without a password, a node serves clients on loopback only: a client acts as the
 DISTDB_PASSWORD or --password-file sets the password of the administrator distdb; from then on every client authenticates, and --listen may serve other machines.
 
 To bootstrap a cluster, start each node with an empty data directory and the same --join list, which names all of them. \
-A list that names only the node itself gives a cluster of one, also from the data directory of a single node. More nodes can join later with a token \
+A list that names only the node itself turns the data directory of a single node into a cluster of one, and is refused with an empty one. More nodes can join later with a token \
 (`distdb token create`). Every node of a cluster needs a certificate (`distdb cert`).";
 
 const EXAMPLES: &str = "\

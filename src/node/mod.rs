@@ -192,10 +192,13 @@ impl Node {
         let _until_it_serves = ports::claim(&config)?;
         folder::check(&config)?;
         security::check(&config)?;
-        probe(&config)?;
         let config = cluster::names::resolve_own(config)?;
-        crate::config::time_zones::load();
         let is_new = folder::is_new(&config)?;
+        if is_new {
+            cluster::founder::check_empty(&config)?;
+        }
+        probe(&config)?;
+        crate::config::time_zones::load();
         let (lock, identity) = folder::open(&config)?;
         layout::check(&config, &identity)?;
         let (lock, mut identity) = (Arc::new(lock), folder::upgrade(&config.data_dir, identity)?);

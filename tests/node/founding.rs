@@ -67,6 +67,7 @@ fn a_cluster_of_one_grows_until_it_can_do_without_the_first() {
     let plan = Plan::new();
     let first = format!("127.0.0.1:{}", plan.ports[0]);
     let flags = ["--join", &first, "--cores", "1"];
+    started(starting(&plan, 0, "exec", &["--cores", "1"])).kill();
     let mut nodes = with_tables(vec![started(starting(&plan, 0, "exec", &flags))]);
     let (work, mut acknowledged) = (Work::begin(&nodes, 0), Vec::new());
     for number in 1..NODES {
@@ -80,7 +81,53 @@ fn a_cluster_of_one_grows_until_it_can_do_without_the_first() {
     work.end(&nodes, &mut acknowledged);
     nodes.remove(0).kill();
     Work::begin(&nodes, 1).end(&nodes, &mut acknowledged);
+
+    plan.lose_data(0);
+    let refused = refusal(starting(&plan, 0, "exec", &flags));
+    assert!(refused.contains("names no node but this one") && refused.contains("node replace node0"), "{refused}");
+    distdb(&nodes[0], &["node", "replace", "node0"]).unwrap();
+    let others = format!("127.0.0.1:{},127.0.0.1:{}", plan.ports[1], plan.ports[2]);
+    nodes.push(started(starting(&plan, 0, "exec", &["--join", &others, "--cores", "1"])));
+    Work::begin(&nodes, 2).end(&nodes, &mut acknowledged);
     stop_all(nodes);
+}
+
+#[test]
+fn a_member_that_has_lost_its_directory_does_not_serve_alone() {
+    let plan = Plan::new();
+    let [own, other] = [0, 1].map(|number| format!("127.0.0.1:{}", plan.ports[number]));
+    let (data, mark) = (plan.folder.path().join("data0"), plan.certs().join("node-node0.member"));
+    for flags in [&[][..], &["--join", own.as_str()]] {
+        started(starting(&plan, 0, "exec", flags)).kill();
+    }
+    // A directory in the way fails the write also for root.
+    std::fs::remove_file(&mark).unwrap();
+    std::fs::create_dir(mark.with_extension("member.new")).unwrap();
+    started(starting(&plan, 0, "exec", &["--join", &own])).kill();
+    assert!(refusal(starting(&plan, 0, "exec", &[])).contains("has no --join, and cannot create"));
+    std::fs::remove_dir(mark.with_extension("member.new")).unwrap();
+    started(starting(&plan, 0, "exec", &[])).kill();
+
+    plan.lose_data(0);
+    let twice = format!("{own},localhost:{}", plan.ports[0]);
+    for flags in [&[][..], &["--join", own.as_str()], &["--join", twice.as_str()]] {
+        let refused = refusal(starting(&plan, 0, "exec", flags));
+        assert!(refused.contains("has no data") && !data.exists(), "{flags:?}: {refused}");
+    }
+    // Whoever is pointed at the others founds nothing, even with an empty node that waits for it.
+    let both = format!("{own},{other}");
+    let http = crate::harness::free_port().to_string();
+    let waiting = starting(&plan, 1, "exec", &["--join", &both, "--http-port", &http]);
+    let refused = refusal(starting(&plan, 0, "exec", &["--join", &other]));
+    crate::backup::done(&["stop", "--http-port", &http]);
+    refusal(waiting);
+    assert!(refused.contains("no node of --join has admitted this one"), "{refused}");
+    // That start has left a label, which does not pass for data.
+    assert!(refusal(starting(&plan, 0, "exec", &["--join", &own])).contains("names no node but this one"));
+
+    plan.lose_data(0);
+    std::fs::remove_file(&mark).unwrap();
+    started(starting(&plan, 0, "exec", &[]));
 }
 
 #[test]

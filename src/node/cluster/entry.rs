@@ -9,6 +9,7 @@
 //!
 //! The nodes of a new cluster are numbered in the order of their names. What comes of the first two is a plan: nothing is stored,
 //! and the cluster begins only when all of its nodes have met and mean the same (`cluster/founding.rs`).
+//! `founder.rs` refuses the plans that a member would make again after losing its data directory.
 
 use super::{Cluster, Identity, names};
 use crate::{

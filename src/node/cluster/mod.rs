@@ -4,6 +4,7 @@
 //! joins one that runs (`entry.rs`).
 
 pub mod entry;
+pub(super) mod founder;
 pub mod names;
 
 use super::{
@@ -119,6 +120,8 @@ impl Cluster {
             }
             None => entry::first_topology(config, &identity, host)?,
         };
+        founder::check_plan(config, &topology)?;
+        founder::mark_member(config)?;
         Cluster::new(config, identity, topology).map(Some)
     }
 

@@ -315,6 +315,12 @@ impl NodeCluster {
             let message = format!("{} has {} nodes from a start that failed", path.display(), configs.len());
             return Err(invalid(message, "Give as many again, or use an empty directory."));
         }
+        if let [config] = &configs[..]
+            && super::folder::is_new(config)?
+        {
+            // A cluster of one grows from a single node.
+            Node::start(NodeConfig { join: Vec::new(), pg_port: 0, http_port: 0, ..config.clone() })?.stop()?;
+        }
         let (nodes, options) = (member::start_together(configs.clone())?, &directory.options);
         if !is_defined {
             nodes

@@ -1,5 +1,8 @@
 """A node of a local cluster."""
 
+from dataclasses import replace
+from typing import Self
+
 from .directory import Directory
 from .endpoint import Endpoint
 from .errors import Error
@@ -33,6 +36,13 @@ class Member(Node):
         )
         # Other users can read a command line.
         super().__init__(config, variables=variables_without_settings() | ({"DISTDB_TOKEN": token} if token else {}))
+        self._as_single = replace(config, join=[]) if len(directory.ports) == 1 else None
+
+    def start(self, *, wait: bool = True) -> Self:
+        # A cluster of one grows from a single node.
+        if self._as_single and not (self.data_dir / "NODE").exists():
+            Node(self._as_single, variables=self._variables).start().stop()
+        return super().start(wait=wait)
 
     @property
     def client(self) -> RecordClient:
