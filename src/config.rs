@@ -34,7 +34,7 @@ use crate::{
     cluster::Reads,
 };
 use std::{
-    fs::{File, OpenOptions},
+    fs::File,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
     time::Duration,
@@ -64,7 +64,7 @@ pub(crate) fn expand_home(path: PathBuf) -> Result<PathBuf> {
 
 /// A file for what a node says that is started by another process; what is there stays.
 pub fn open_log(path: &Path) -> Result<File> {
-    let opened = OpenOptions::new().create(true).append(true).open(path);
+    let opened = crate::env::private::options().create(true).append(true).open(path);
     opened.map_err(|cause| Error::io(format!("cannot open {}", path.display()), cause))
 }
 

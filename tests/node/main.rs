@@ -30,6 +30,7 @@ mod explicit_locks;
 mod faults;
 mod fences;
 mod few_rows;
+mod file_modes;
 mod first_rows;
 mod formats;
 mod founding;

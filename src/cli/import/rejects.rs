@@ -16,7 +16,7 @@ pub struct Rejects {
 impl Rejects {
     /// Overwrites nothing: the file could be the input, or the only copy of rows that an earlier import rejected.
     pub fn create(path: &Path) -> Result<Rejects> {
-        let file = File::options().append(true).create(true).open(path).map_err(unwritable)?;
+        let file = crate::env::private::options().append(true).create(true).open(path).map_err(unwritable)?;
         if file.metadata().map_err(unwritable)?.len() > 0 {
             return Err(refusal(
                 format!("--rejects: {} exists already", path.display()),

@@ -29,7 +29,10 @@ impl CopyFile {
         match self {
             CopyFile::Source(_) => Ok(()),
             CopyFile::Destination(_, Some(file)) => file.write_all(data),
-            CopyFile::Destination(path, file) => file.insert(BufWriter::new(File::create(path)?)).write_all(data),
+            CopyFile::Destination(path, file) => {
+                let created = crate::env::private::options().write(true).create(true).truncate(true).open(path)?;
+                file.insert(BufWriter::new(created)).write_all(data)
+            }
         }
     }
 

@@ -130,6 +130,7 @@ impl Connection {
         let locale = database.locale.iter().flat_map(|it| [("lc_collate", &it.collate), ("lc_ctype", &it.ctype)]);
         locale.for_each(|(name, value)| settings.show_as(name, value));
         settings.show_as("port", &core.pg_port.get().to_string());
+        core.access.borrow().unusual_mode().into_iter().for_each(|mode| settings.show_as("data_directory_mode", mode));
         settings.role().map_or(Ok(()), |role| login.check_setting(&settings, &catalog, "role", role))?;
         let is_superuser = catalog.roles().is_superuser(role);
         startup

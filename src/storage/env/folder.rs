@@ -1,12 +1,12 @@
 //! Folders that a node is to use, looked at before it changes anything.
 
 use super::{
-    Buffer,
+    Buffer, private,
     probe::{Problem, problem},
 };
 use std::{
-    fs::{self, OpenOptions},
-    io,
+    fs,
+    io::{self, Write},
     os::unix::{
         ffi::OsStrExt,
         fs::{FileExt, OpenOptionsExt},
@@ -49,8 +49,9 @@ pub fn read_text(file: &Path) -> io::Result<Option<String>> {
 /// Gives a small file other content, durably: after a crash the old one is there, or the new one.
 pub fn replace_text(folder: &Path, name: &str, text: &str) -> io::Result<()> {
     let new = folder.join(format!("{name}.new"));
-    fs::write(&new, text)?;
-    fs::File::open(&new)?.sync_all()?;
+    let mut file = private::options().write(true).create(true).truncate(true).open(&new)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
     fs::rename(&new, folder.join(name))?;
     fs::File::open(folder)?.sync_all()
 }
@@ -146,7 +147,7 @@ fn make(folder: &Path, made: &mut Vec<PathBuf>) -> io::Result<()> {
     let folder = std::path::absolute(folder)?;
     let missing: Vec<&Path> = folder.ancestors().take_while(|part| !part.is_dir()).collect();
     for part in missing.into_iter().rev() {
-        match fs::create_dir(part) {
+        match private::create_dir(part) {
             Ok(()) => made.push(part.to_path_buf()),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && part.is_dir() => {}
             Err(error) => return Err(error),
@@ -203,7 +204,7 @@ fn kernel_file_system(folder: &Path) -> Option<&'static str> {
 }
 
 fn write_directly(path: &Path) -> io::Result<()> {
-    let mut options = OpenOptions::new();
+    let mut options = private::options();
     options.read(true).write(true).create(true).truncate(true).custom_flags(libc::O_DIRECT);
     let file = options.open(path)?;
     let mut block = Buffer::padded(&[1]);

@@ -5,9 +5,8 @@
 
 use super::queue::{self, Receiver};
 use std::{
-    fs::{self, OpenOptions},
+    fs,
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
     path::PathBuf,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     thread,
@@ -124,7 +123,7 @@ impl Shared {
         if length > 0 && length + text.len() as u64 > self.file_bytes_max {
             self.rotate()?;
         }
-        let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(&self.path)?;
+        let mut file = super::private::options().append(true).create(true).open(&self.path)?;
         let length = file.metadata()?.len();
         if let Err(error) = file.write_all(text) {
             // Half a line would spoil the next one.

@@ -9,7 +9,7 @@ use crate::{
     error::{Error, Result},
 };
 use std::{
-    fs::{File, OpenOptions, TryLockError},
+    fs::{File, TryLockError},
     io::{self, Read, Write},
     path::Path,
 };
@@ -27,7 +27,7 @@ pub struct FolderLock {
 pub fn acquire(folder: &Path) -> Result<FolderLock> {
     let path = folder.join(FILE_NAME);
     let doing = || format!("cannot lock the data directory {}", folder.display());
-    let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
+    let opened = super::private::options().read(true).write(true).create(true).truncate(false).open(&path);
     let mut file = opened.map_err(|error| Error::io(doing(), error))?;
     match file.try_lock() {
         Ok(()) => {}

@@ -1,20 +1,40 @@
-//! Whole files that only their owner may read, for commands. The calls block, and work on any file system.
+//! Files and directories that only their owner may read. The calls block, and work on any file system.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, Read, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
     path::Path,
 };
 
+/// The mode of a new directory.
+pub const DIRECTORY_MODE: u32 = 0o700;
+
+/// Options that give a new file the mode 600. One that exists keeps its mode.
+pub fn options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.mode(0o600);
+    options
+}
+
+/// Creates one directory.
+pub(super) fn create_dir(path: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(DIRECTORY_MODE).create(path)
+}
+
+/// The permission bits of a file or directory.
+pub fn mode(path: &Path) -> io::Result<u32> {
+    Ok(fs::metadata(path)?.permissions().mode() & 0o777)
+}
+
 /// Creates a directory, and those above it that are missing.
 pub fn create_dir_all(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
+    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
 }
 
 /// Creates a file and syncs it. Fails if the name is taken: the file there may have other names.
 pub fn create(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut file = options().write(true).create_new(true).open(path)?;
     file.write_all(content)?;
     file.sync_all()
 }

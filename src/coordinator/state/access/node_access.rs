@@ -4,7 +4,7 @@ use super::audit::{AuditEvent, AuditLog};
 use crate::{
     base::{ids::RoleId, sqlstate::SqlState},
     catalog::Role,
-    env::Env,
+    env::{Env, private},
     error::{Error, Result},
 };
 use std::{
@@ -20,6 +20,8 @@ pub struct NodeAccess(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     audit: Option<AuditLog>,
+    /// That of the data folder at the start, unless it is that of a new one.
+    unusual_mode: Option<String>,
     /// By process id. The administrator's sessions are left out.
     sessions: Mutex<BTreeMap<i32, RoleId>>,
 }
@@ -27,7 +29,14 @@ struct Shared {
 impl NodeAccess {
     /// For a node with this data folder.
     pub fn new(folder: &Path) -> NodeAccess {
-        NodeAccess(Arc::new(Shared { audit: Some(AuditLog::new(folder)), sessions: Mutex::default() }))
+        let mode = private::mode(folder).ok().filter(|mode| *mode != private::DIRECTORY_MODE);
+        let unusual_mode = mode.map(|mode| format!("{mode:04o}"));
+        NodeAccess(Arc::new(Shared { audit: Some(AuditLog::new(folder)), unusual_mode, sessions: Mutex::default() }))
+    }
+
+    /// What `data_directory_mode` shows in place of its default.
+    pub(in crate::coordinator) fn unusual_mode(&self) -> Option<&str> {
+        self.0.unusual_mode.as_deref()
     }
 
     pub(in crate::coordinator) fn flush(&self) {

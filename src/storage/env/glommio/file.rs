@@ -1,7 +1,7 @@
 //! Files with O_DIRECT: reads, writes and syncs through glommio, the core's ring or its pool of threads, the rest on its helper thread.
 
 use super::{
-    super::{Buffer, OpenOptions, TaskClass, memory::Memory},
+    super::{Buffer, OpenOptions, TaskClass, memory::Memory, private},
     Handle,
     dma::LazyDmaFile,
     helper::Helper,
@@ -195,13 +195,12 @@ fn close(file: std::fs::File) -> io::Result<()> {
 
 impl Handle {
     pub(in crate::env) async fn open(&self, path: &Path, options: OpenOptions) -> io::Result<File> {
-        let mut open = std::fs::OpenOptions::new();
+        let mut open = private::options();
         open.read(options.read)
             .write(options.write)
             .create(options.create)
             .create_new(options.create_new)
             .truncate(options.truncate)
-            .mode(0o640)
             .custom_flags(libc::O_DIRECT | if options.sync_writes { libc::O_DSYNC } else { 0 });
         let (network, path) = (self.0.network.clone(), path.to_owned());
         let file = network.helper.run(move || -> io::Result<_> {
@@ -224,7 +223,7 @@ pub(super) fn create_dir_all(path: &Path) -> io::Result<()> {
     }
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     create_dir_all(parent)?;
-    match std::fs::create_dir(path) {
+    match private::create_dir(path) {
         Ok(()) => std::fs::File::open(parent)?.sync_all(),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
         Err(error) => Err(error),

@@ -83,6 +83,7 @@ class Process:
     def __init__(self, words: list[str], variables: Mapping[str, str], log: Path) -> None:
         self._log, self._parent, self.is_stopping = log, os.getpid(), False
         log.parent.mkdir(parents=True, exist_ok=True)
+        log.touch(mode=0o600)
         # In sessions of their own, so that Ctrl-C in an interactive interpreter does not stop them.
         with log.open("ab") as file:
             self._log_start = file.tell()
