@@ -204,6 +204,21 @@ fn check_api(nodes: &[Node]) {
     check_cancellation(&nodes[0], &mut reader);
     check_conventions(&mut reader);
     check_console(&mut reader);
+    check_conditions(&mut reader);
+}
+
+fn check_conditions(api: &mut Api) {
+    let (path, value) = ("/data/records/conditional", br#"{"value": "new"}"#.as_slice());
+    assert_eq!(api.call("PUT", path, json!({ "value": "old" })).0, 200);
+    let since = ("If-Unmodified-Since", "Sat, 01 Jan 2000 00:00:00 GMT");
+    let delete = br#"{"sql": "DELETE FROM kv.records"}"#.as_slice();
+    for header in [("If-None-Match", "*"), ("If-Match", "\"1\""), since, ("Content-Range", "bytes 0-1/9")] {
+        for (method, path, body) in [("PUT", path, value), ("DELETE", path, b"".as_slice()), ("POST", "/sql", delete)] {
+            assert_eq!(refusal(&api.send(method, path, &[header], body)), "400 0A000", "{method} {header:?}");
+        }
+    }
+    assert_eq!(refusal(&api.send("GET", path, &[("If-Match", "\"1\"")], b"")), "400 0A000");
+    assert_eq!(api.send("GET", path, &[("If-None-Match", "\"1\"")], b"").json()["value"], "old");
 }
 
 fn check_large_bodies(api: &mut Api) {

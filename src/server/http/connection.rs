@@ -27,9 +27,10 @@ use bytes::Bytes;
 use futures_lite::{AsyncReadExt, future::or};
 use http_body_util::BodyExt;
 use hyper::{
-    StatusCode,
+    Method, StatusCode,
     body::{Body, Incoming},
-    header::{CONNECTION, HeaderValue},
+    header::{CONNECTION, CONTENT_RANGE, HeaderValue, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE},
+    http::request::Parts,
     server::conn::http1,
     service::service_fn,
 };
@@ -123,6 +124,17 @@ async fn negotiate(context: &Context, socket: Socket) -> std::io::Result<tls::St
     Ok(stream)
 }
 
+/// Refuses a request that must not run unless a header's condition holds, since no route checks one. A read may ignore
+/// `If-None-Match`, because the whole answer is right too.
+fn check_conditions(head: &Parts) -> crate::Result<()> {
+    let has = |name: &hyper::header::HeaderName| head.headers.contains_key(name);
+    let is_read = head.method == Method::GET || head.method == Method::HEAD;
+    let of_writes = || [IF_NONE_MATCH, CONTENT_RANGE].into_iter().find(|name| !is_read && has(name));
+    let Some(name) = [IF_MATCH, IF_UNMODIFIED_SINCE].into_iter().find(has).or_else(of_writes) else { return Ok(()) };
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("the header {name} is not supported"))
+        .with_hint("To change a record under a condition, read and write it in one transaction (POST /transactions)."))
+}
+
 impl Connection<'_> {
     async fn exchange(&self, request: hyper::Request<Incoming>) -> hyper::Response<Payload> {
         self.has_unread_body.set(!request.body().is_end_stream());
@@ -143,6 +155,7 @@ impl Connection<'_> {
         let (head, body) = request.into_parts();
         let route = self.context.table.find(&head)?;
         let principal = self.guard.admit(self.context, route, &head).await?;
+        check_conditions(&head)?;
         let bytes_max = match principal {
             None => OPEN_BODY_BYTES_MAX,
             Some(_) if route.path == "/restore/write" => RESTORE_BODY_BYTES_MAX,
