@@ -4,7 +4,7 @@
 
 use super::{
     Coordinator, TableName,
-    jobs::change_catalog,
+    jobs::{change_catalog, change_metadata},
     key_value::namespace_table,
     state::{
         access::{
@@ -15,8 +15,8 @@ use super::{
     },
 };
 use crate::{
-    base::{features::Feature, ids::RoleId, sqlstate::SqlState, text::shorten},
-    catalog::{ADMINISTRATOR_NAME, Catalog, Object, Privileges, Role, Table, Verifier},
+    base::{boxed::boxed, features::Feature, ids::RoleId, sqlstate::SqlState, text::shorten},
+    catalog::{ADMINISTRATOR_NAME, Catalog, Object, Privileges, Role, Table, TokenId, Verifier},
     error::{Error, Result},
     sql::{access::password_verifier, names::cut},
 };
@@ -151,6 +151,18 @@ impl Access<'_> {
     pub fn resume(self, credentials: &Credentials, remote: &str) -> Option<Principal> {
         let role = self.with_catalog(|catalog| catalog.roles().named(&credentials.user).map(|role| role.id))?;
         Some(principal_of(role, credentials, remote)).filter(|principal| self.is_current(principal))
+    }
+
+    /// Has all nodes refuse a token from now on. Tokens that have expired before `expired_before` are forgotten.
+    pub async fn log_out(self, role: RoleId, token: TokenId, expired_before: u64) -> Result<()> {
+        self.0.shard().router().require_feature(Feature::CorrectedResults)?;
+        let end = |catalog: &mut Catalog| catalog.roles_mut().edit(role, |role| role.log_out(token, expired_before));
+        boxed(change_metadata(&self.0.0, end)).await
+    }
+
+    /// Whether a user's token was logged out.
+    pub fn has_logged_out(self, user: &str, token: TokenId) -> bool {
+        self.with_catalog(|catalog| catalog.roles().named(user).is_some_and(|role| role.has_logged_out(token)))
     }
 
     /// Whether the same name and password would give the same role again.

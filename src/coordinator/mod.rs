@@ -84,7 +84,7 @@ pub use state::{
 pub use verify::{Finding, FindingKind, VerifyScope, VerifyStep};
 
 // What the doors need of the rows below.
-pub use crate::catalog::{ADMINISTRATOR_NAME, Privileges, Verifier};
+pub use crate::catalog::{ADMINISTRATOR_NAME, Privileges, TokenId, Verifier};
 pub use crate::kv::quorum::Consistency;
 pub use crate::shard::Inbox;
 pub use crate::sql::{

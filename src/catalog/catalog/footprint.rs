@@ -320,10 +320,10 @@ impl Collector<'_> {
     }
 }
 
-/// A role without the parts that are locked separately.
+/// A role without the parts that are locked separately, and without its logouts, which need no lock.
 pub(super) fn attributes(role: &Role) -> Role {
-    let (member_of, default_privileges, settings) = Default::default();
-    Role { verifier: None, member_of, default_privileges, settings, ..role.clone() }
+    let (member_of, default_privileges, settings, logged_out) = Default::default();
+    Role { verifier: None, member_of, default_privileges, settings, logged_out, ..role.clone() }
 }
 
 /// An entry in a role's row that is locked and merged together with the others of its database.

@@ -86,7 +86,7 @@ pub use own_entries::put_own_entries_first;
 pub use partitioner::Partitioner;
 pub use rebase::{rebase, remove_unused_keyspaces};
 pub use records::{RECORDS_COLUMNS, RECORDS_STORAGE, RecordsEntry, without_records};
-pub use roles::{ADMINISTRATOR_NAME, DefaultPrivileges, Membership, Role, Roles, StoredSetting};
+pub use roles::{ADMINISTRATOR_NAME, DefaultPrivileges, Membership, Role, Roles, StoredSetting, TokenId};
 pub use routine::{BodyForm, ParameterMode, Routine, RoutineLanguage, RoutineParameter, RoutineVolatility};
 pub use row_security::{Policy, PolicyCommand, RowSecurity};
 pub use salting::{SaltedKey, Salting};

@@ -38,6 +38,7 @@ fn merged_role(base: &Role, own: &Role, newer: &Role) -> Role {
     let side = |has_own_change: bool| if has_own_change { own } else { newer };
     Role {
         verifier: side(base.verifier != own.verifier).verifier.clone(),
+        logged_out: side(base.logged_out != own.logged_out).logged_out.clone(),
         member_of: side(base.member_of != own.member_of).member_of.clone(),
         default_privileges: merged_entries([base, own, newer].map(|role| &role.default_privileges[..])),
         settings: merged_entries([base, own, newer].map(|role| &role.settings[..])),

@@ -251,8 +251,10 @@ impl Catalog {
         // Nodes that are started with `--defaults` must go on matching.
         restored.defaults_row = self.defaults_row.filter(|row| row.is_given()).or(backup.defaults_row);
         // A restore neither turns authentication off, nor changes the password that its operator has used.
-        if let Some(verifier) = self.roles.administrator_verifier() {
-            restored.roles.edit(RoleId::ADMINISTRATOR, |role| role.verifier = Some(verifier.clone()));
+        if let Some(own) = self.roles.get(RoleId::ADMINISTRATOR).filter(|own| own.verifier.is_some()) {
+            restored.roles.edit(RoleId::ADMINISTRATOR, |role| {
+                (role.verifier, role.logged_out) = (own.verifier.clone(), own.logged_out.clone());
+            });
         }
         Ok(restored)
     }

@@ -76,7 +76,15 @@ pub struct Role {
     /// Those of its sessions. The administrator also has those that apply to every role.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<StoredSetting>,
+    /// Its tokens that were logged out, in order. Needs the feature `corrected_results`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub logged_out: Vec<TokenId>,
 }
+
+/// Names a bearer token: its expiry in seconds since the Unix epoch, and its nonce.
+pub type TokenId = (u64, [u8; 12]);
+/// A role with so many logouts refuses all tokens that are older than these too, so that it can forget them.
+const LOGGED_OUT_MAX: usize = 1000;
 
 /// The initial value of a setting in new sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,7 +158,24 @@ impl Role {
             member_of: Vec::new(),
             default_privileges: Vec::new(),
             settings: Vec::new(),
+            logged_out: Vec::new(),
         }
+    }
+
+    /// Whether a token of this role must be refused.
+    pub fn has_logged_out(&self, token: TokenId) -> bool {
+        self.logged_out
+            .binary_search(&token)
+            .map_or_else(|at| at == 0 && self.logged_out.len() >= LOGGED_OUT_MAX, |_| true)
+    }
+
+    /// Ends a token, and forgets those that have expired before a time.
+    pub fn log_out(&mut self, token: TokenId, expired_before: u64) {
+        if let Err(at) = self.logged_out.binary_search(&token) {
+            self.logged_out.insert(at, token);
+        }
+        let expired = self.logged_out.partition_point(|(expiry, _)| *expiry < expired_before);
+        self.logged_out.drain(..expired.max(self.logged_out.len().saturating_sub(LOGGED_OUT_MAX)));
     }
 
     /// Whether it is one of PostgreSQL's `pg_*` roles.
@@ -320,5 +345,22 @@ impl Roles {
             self.names.remove(old.name.as_str());
             self.replicating.remove(&id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forgotten_logout_holds_until_its_token_has_expired() {
+        let (mut role, token) = (Role::new(RoleId(20_000), "ann"), |expiry: u64| (expiry, [0; 12]));
+        role.log_out(token(10), 0);
+        assert_eq!([9, 10, 11].map(|it| role.has_logged_out(token(it))), [false, true, false]);
+        (0..LOGGED_OUT_MAX as u64).for_each(|number| role.log_out(token(100 + 2 * number), 0));
+        assert_eq!(role.logged_out.len(), LOGGED_OUT_MAX);
+        assert_eq!([10, 100, 101].map(|it| role.has_logged_out(token(it))), [true, true, false]);
+        role.log_out(token(9000), 5000);
+        assert_eq!(role.logged_out, [token(9000)]);
     }
 }

@@ -5,12 +5,13 @@ use crate::{
     base::{
         ids::{TableId, TabletId},
         lock_mode::LockMode,
+        sqlstate::SqlState,
         time::Timestamp,
         write::Write,
     },
     catalog::Catalog,
     coordinator::state::{cancel::Cancel, shared::Core},
-    error::Result,
+    error::{Error, Result},
     kv::{CatalogAccess, CatalogLocks, Fencing, LockTarget, Transaction},
 };
 use futures_lite::future::or;
@@ -18,20 +19,40 @@ use std::{future::pending, rc::Rc, sync::Arc, time::Duration};
 
 /// How long a lock is waited for while other sessions queue behind this transaction.
 const BLOCKING_WAIT_MAX: Duration = Duration::from_millis(250);
-/// How long [`await_catalog_commit`] waits.
+/// How long [`lock_commits`] waits.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Waits until the change of the catalog that is being committed, if any, has reached all nodes that answer.
 pub async fn await_catalog_commit(core: &Core) {
     let mut transaction = Transaction::begin(core.shard.kv());
+    // After a failure the other nodes find the change as they find any that they have missed.
+    let _ = lock_commits(core, &mut transaction).await;
+    transaction.rollback().await;
+}
+
+/// Commits a change that needs no lock on any object, so that open schema changes do not delay it.
+pub async fn change_metadata(core: &Core, change: impl FnOnce(&mut Catalog)) -> Result<()> {
+    let mut transaction = Transaction::begin(core.shard.kv());
+    match lock_commits(core, &mut transaction).await.and_then(|()| transaction.catalog_mut().map(change)) {
+        Ok(()) => transaction.commit().await,
+        Err(error) => {
+            transaction.rollback().await;
+            Err(error)
+        }
+    }
+}
+
+/// Gives a transaction the newest catalog, and keeps others from committing a change of it.
+async fn lock_commits(core: &Core, transaction: &mut Transaction) -> Result<()> {
     let locking = async {
-        let mut locks = CatalogLocks(&mut transaction);
+        let mut locks = CatalogLocks(transaction);
         locks.begin(CatalogAccess::Metadata, None, pending()).await?;
         locks.before_commit(None, pending()).await
     };
-    // After a failure the other nodes find the change as they find any that they have missed.
-    let _ = core.shard.env().timeout(COMMIT_WAIT_MAX, Box::pin(locking)).await;
-    transaction.rollback().await;
+    core.shard.env().timeout(COMMIT_WAIT_MAX, Box::pin(locking)).await.unwrap_or_else(|| {
+        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the catalog cannot be changed now")
+            .with_hint("Try again. `distdb status` shows whether the system tablet has a leader."))
+    })
 }
 
 /// Holds the catalog's lock from [`begin`](Self::begin) to its end. Dropping it rolls it back in the background.

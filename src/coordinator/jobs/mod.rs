@@ -44,7 +44,7 @@ use crate::{
     txn::{Span, Transactions},
 };
 pub(super) use catalog_transaction::CatalogTransaction;
-pub use catalog_transaction::await_catalog_commit;
+pub use catalog_transaction::{await_catalog_commit, change_metadata};
 use migration::Migration;
 use std::{
     collections::BTreeSet,

@@ -3,11 +3,11 @@
 use super::{
     Remote, Security,
     throttle::Limit,
-    token::{LIFETIME_SECONDS, Token, TokenId},
+    token::{LIFETIME_SECONDS, Token},
 };
 use crate::{
     base::sqlstate::SqlState,
-    coordinator::{ADMINISTRATOR_NAME, Coordinator, Principal},
+    coordinator::{ADMINISTRATOR_NAME, Coordinator, Principal, TokenId},
     env::Env,
     error::{Error, Result},
 };
@@ -86,10 +86,12 @@ impl Authenticator {
         let access = coordinator.access();
         let (user, secret, token) = match proof {
             Proof::Password { user, password } => (user.to_owned(), password.as_bytes(), None),
-            Proof::Token(text) => match Token::parse(text).filter(|token| self.is_live(token.id)) {
-                Some(token) => (token.user.clone(), text, Some(token)),
-                None => return Err(bad_token()),
-            },
+            Proof::Token(text) => {
+                match Token::parse(text).filter(|token| self.is_live(coordinator, &token.user, token.id)) {
+                    Some(token) => (token.user.clone(), text, Some(token)),
+                    None => return Err(bad_token()),
+                }
+            }
         };
         if user.len() + secret.len() > PROOF_BYTES_MAX {
             return Err(Error::new(SqlState::INVALID_PASSWORD, "the user name or the password is too long"));
@@ -132,7 +134,8 @@ impl Authenticator {
     /// Whether a login still holds: its role and password are unchanged, and its token has not ended.
     #[inline]
     pub fn is_current(&self, coordinator: &Coordinator, login: &Login) -> bool {
-        login.token.is_none_or(|token| self.is_live(token)) && coordinator.access().is_current(&login.principal)
+        login.token.is_none_or(|token| self.is_live(coordinator, login.principal.name(), token))
+            && coordinator.access().is_current(&login.principal)
     }
 
     /// Waits until the client may try a password. Nothing may be awaited between this and [`Turn::settle`], or concurrent
@@ -168,9 +171,12 @@ impl Authenticator {
             .ok_or_else(|| Error::internal("cannot make a token"))
     }
 
-    /// Refuses a login's token on this node from now on. `false` if it has none.
-    pub fn log_out(&self, login: &Login) -> bool {
-        login.token.inspect(|token| self.security.0.revoked.insert(*token, self.seconds())).is_some()
+    /// Has all nodes refuse a login's token from now on. `false` if it has none.
+    pub async fn log_out(&self, coordinator: &Coordinator, login: &Login) -> Result<bool> {
+        let Some(token) = login.token else { return Ok(false) };
+        // The clock of another node may be behind.
+        let expired_before = self.seconds().saturating_sub(LIFETIME_SECONDS);
+        coordinator.access().log_out(login.principal.role(), token, expired_before).await.map(|()| true)
     }
 
     pub fn random<const N: usize>(&self) -> [u8; N] {
@@ -201,8 +207,8 @@ impl Authenticator {
         context.sign().as_ref().to_vec()
     }
 
-    fn is_live(&self, token: TokenId) -> bool {
-        self.seconds() < token.0 && !self.security.0.revoked.contains(token)
+    fn is_live(&self, coordinator: &Coordinator, user: &str, token: TokenId) -> bool {
+        self.seconds() < token.0 && !coordinator.access().has_logged_out(user, token)
     }
 
     fn seconds(&self) -> u64 {

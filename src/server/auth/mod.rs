@@ -50,7 +50,6 @@ struct Shared {
     tls: OnceLock<Reloadable<Tls>>,
     control_token: OnceLock<String>,
     throttle: throttle::Throttle,
-    revoked: token::Revoked,
 }
 
 impl Security {

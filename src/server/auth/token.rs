@@ -1,4 +1,4 @@
-//! Bearer tokens. Nothing is stored for them, so they work on every node, and end with their role's password.
+//! Bearer tokens. Only a logout is stored, so they work on every node, and end with their role's password.
 //!
 //! ```text
 //! base64url( version u8 | expiry u64 | nonce [12] | sealed ClientKey [32] | tag [16] | user name )
@@ -7,27 +7,14 @@
 //! The SCRAM ClientKey is sealed with a key derived from the role's ServerKey, and the rest is authenticated with it. The catalog
 //! has only the ClientKey's hash, so a copy of the catalog is not enough to make a token.
 
-use super::lock;
-use crate::coordinator::Verifier;
+use crate::coordinator::{TokenId, Verifier};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::{aead, digest, hmac};
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-};
 use subtle::ConstantTimeEq;
 
 /// How long a token is valid.
 pub(in crate::server) const LIFETIME_SECONDS: u64 = 12 * 3600;
 const VERSION: u8 = 1;
-/// Tokens that a node remembers as logged out.
-const REVOKED_MAX: usize = 100_000;
-
-/// Names a token: its expiry in seconds since the Unix epoch, and its nonce.
-pub(super) type TokenId = (u64, [u8; aead::NONCE_LEN]);
 
 /// A token that has not been verified.
 pub(super) struct Token {
@@ -78,30 +65,6 @@ fn sealing_key(verifier: &Verifier) -> Option<aead::LessSafeKey> {
 
 fn context(user: &str, id: TokenId) -> aead::Aad<Vec<u8>> {
     aead::Aad::from([&[VERSION][..], &id.0.to_be_bytes(), user.as_bytes()].concat())
-}
-
-/// The tokens that were logged out on this node.
-#[derive(Default)]
-pub(super) struct Revoked {
-    tokens: Mutex<BTreeSet<TokenId>>,
-    /// Until there is one, a request need not take the lock.
-    has_any: AtomicBool,
-}
-
-impl Revoked {
-    /// If there are too many, the one that expires first is forgotten.
-    pub fn insert(&self, id: TokenId, now: u64) {
-        let mut tokens = lock(&self.tokens);
-        while tokens.len() >= REVOKED_MAX || tokens.first().is_some_and(|(expiry, _)| *expiry <= now) {
-            tokens.pop_first();
-        }
-        tokens.insert(id);
-        self.has_any.store(true, Ordering::Release);
-    }
-
-    pub fn contains(&self, id: TokenId) -> bool {
-        self.has_any.load(Ordering::Acquire) && lock(&self.tokens).contains(&id)
-    }
 }
 
 #[cfg(test)]

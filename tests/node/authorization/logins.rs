@@ -1,6 +1,6 @@
 //! Passwords, tokens and TLS on the PostgreSQL and HTTP ports, and the settings that bring them.
 
-use super::callers::{Caller, PASSWORD, basic, bearer, connect, create_roles};
+use super::callers::{Caller, PASSWORD, basic, bearer, connect, create_roles, start_cluster, start_single};
 use crate::{
     api::Api,
     cluster::{Plan, cert},
@@ -135,6 +135,51 @@ pub fn check_tokens(issuer: &Node, node: &Node) {
     assert_eq!(status_and_code(&mut by_new, "/nodes"), "200 ok");
     administrator.batch_execute("DROP ROLE ann; CREATE USER ann PASSWORD 'two'").unwrap();
     assert_eq!(status_and_code(&mut by_new, "/nodes"), "401 28P01");
+}
+
+/// Logs tokens out beside an open change of their role, and tries them at all nodes, also after `restart`.
+fn check_logout(nodes: Vec<Node>, restart: impl FnOnce() -> Vec<Node>) {
+    let mut administrator = connect(&nodes[0], "distdb", PASSWORD).unwrap();
+    administrator.batch_execute("CREATE USER ann PASSWORD 'pw'").unwrap();
+    let tokens = [(); 6].map(|()| {
+        let (_, login) =
+            Api::new(nodes[0].http_port).call("POST", "/login", json!({ "user": "ann", "password": "pw" }));
+        login["token"].as_str().unwrap().to_owned()
+    });
+    let check = |nodes: &[Node]| {
+        for node in nodes {
+            assert_eq!(
+                tokens.each_ref().map(|token| bearer(node, token).get("/nodes").0),
+                [200, 401, 401, 401, 401, 401]
+            );
+        }
+    };
+    administrator.batch_execute("BEGIN; CREATE TABLE open (id int); ALTER ROLE ann SET work_mem = '1MB'").unwrap();
+    std::thread::scope(|scope| {
+        for (token, node) in tokens[1..].iter().zip(nodes.iter().cycle()) {
+            let mut api = bearer(node, token);
+            scope.spawn(move || assert_eq!(api.call("POST", "/logout", Value::Null), (200, json!({}))));
+        }
+    });
+    check(&nodes);
+    administrator.batch_execute("COMMIT").unwrap();
+    check(&nodes);
+    nodes.into_iter().for_each(Node::kill);
+    check(&restart());
+}
+
+#[test]
+fn a_logout_outlasts_a_restart() {
+    let plan = Plan::new();
+    let data = plan.folder.path().join("data0");
+    check_logout(vec![start_single(&plan)], || vec![Node::start(data, &["--node-id", "node0"]).unwrap()]);
+}
+
+#[test]
+fn a_logout_holds_on_all_nodes() {
+    let mut plan = Plan::new();
+    let nodes = start_cluster(&mut plan);
+    check_logout(nodes, || [0, 1, 2].map(|number| plan.start(number)).map(|node| node.join().unwrap()).into());
 }
 
 /// Starts the first node of a cluster whose others are down.

@@ -63,10 +63,12 @@ async fn log_in(request: Request) -> Result<Response> {
 
 async fn log_out(request: Request) -> Result<Response> {
     request.parameters()?.finish()?;
-    match request.guard().login().is_some_and(|login| request.authenticator().log_out(&login)) {
-        true => Response::json(&json!({})),
-        false => Err(invalid("the request has no token to end", "Send the token of POST /login as a bearer token.")),
+    if let Some(login) = request.guard().login()
+        && request.authenticator().log_out(&request.coordinator()?, &login).await?
+    {
+        return Response::json(&json!({}));
     }
+    Err(invalid("the request has no token to end", "Send the token of POST /login as a bearer token."))
 }
 
 /// While the node does not serve, only trusted principals get this far.
