@@ -28,7 +28,8 @@ pub const LONG_ABOUT: &str = "\
 Back up a running node or cluster into a directory on this machine or into object storage, without stopping it.
 
 A backup has every transaction that was acknowledged before the command started, and no partial transaction. For a single node it \
-is a copy of the files, so the command must run on the node's machine. Pointed at any node of a cluster, it makes a logical backup: \
+is a copy of the files, so the command must run on the node's machine, as its user or as root. \
+Pointed at any node of a cluster, it makes a logical backup: \
 the catalog and all rows at one timestamp, which can be restored into any number of nodes. Multi-leader tables have no common \
 timestamp; their rows are saved as they are when they are read.
 
@@ -38,7 +39,7 @@ the command warns and copies those files from the node. An interrupted backup en
 backup reuses its files.
 
 A backup records the node or cluster that it is of. The command refuses a location whose newest backup is another one's, so that an \
-empty node cannot replace the backups of a lost one. A restored or recovered node counts as another one; a node that has grown into \
+empty node cannot replace the backups of a lost one. A restored or recovered node, or an earlier copy of its files, counts as another one; a node that has grown into \
 a cluster does not. --keep deletes only backups that are known to be of the same node or cluster.
 
 Keep the directory on another disk than the node's, and copy it to another machine with `rsync -aH` to preserve the links.

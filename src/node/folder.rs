@@ -8,7 +8,7 @@
 //! elsewhere than this start looks for them.
 //!
 //! A folder of an older format is labelled with the current one before anything else in it changes, so that the version that wrote
-//! it refuses it from then on.
+//! it refuses it from then on. A member may go back during a rolling upgrade, so the features in its topology guard it instead.
 
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
@@ -20,8 +20,10 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Grows with every change that older versions of distdb could not read.
-pub const FORMAT: u32 = 2;
+/// Grows with every release that adds a feature or changes an encoding: a single node has all features, and a backup may have any.
+pub const FORMAT: u32 = 3;
+/// The first format with the present encodings, which a member needs. Later ones only stand for features.
+pub const MEMBER_FORMAT: u32 = 2;
 /// Name of the identity file.
 pub const FILE_NAME: &str = "NODE";
 
@@ -198,13 +200,19 @@ pub fn open(config: &NodeConfig) -> Result<(lock::FolderLock, Identity)> {
     Ok((lock, found))
 }
 
-/// Labels a folder of an older format with the current one.
+fn format_for(is_member: bool) -> u32 {
+    if is_member { MEMBER_FORMAT } else { FORMAT }
+}
+
+/// Labels a folder of an older format with the one that this build writes there.
 pub fn upgrade(folder: &Path, found: Identity) -> Result<Identity> {
-    if found.format == FORMAT {
+    let format = format_for(found.is_member);
+    if found.format >= format {
         return Ok(found);
     }
-    tracing::info!("upgrading the data directory from format {} to {FORMAT}", found.format);
-    relabel(folder, |found| Identity { format: FORMAT, is_migrating: !found.is_member, ..found })
+    tracing::info!("upgrading the data directory from format {} to {format}", found.format);
+    let is_migrating = found.is_migrating || (found.format == 1 && !found.is_member);
+    relabel(folder, move |found| Identity { format, is_migrating, ..found })
 }
 
 /// Records that nothing of format 1 is left to migrate.
@@ -288,8 +296,9 @@ pub async fn identify(env: &Env, config: &NodeConfig) -> Result<Identity> {
             Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
         }
         None => {
-            let new = new_identity(env, &config.node_id, config.cores as u16, FORMAT);
-            let new = Identity { is_member: config.names_a_cluster(), is_founding: true, ..new };
+            let is_member = config.names_a_cluster();
+            let new = new_identity(env, &config.node_id, config.cores as u16, format_for(is_member));
+            let new = Identity { is_member, is_founding: true, ..new };
             new.write(env, folder).await.map(|()| new)
         }
     }
@@ -303,4 +312,16 @@ fn new_identity(env: &Env, node_id: &str, shards: u16, format: u32) -> Identity 
 /// Makes a folder a node's that has all of its data already, in this format.
 pub async fn adopt(env: &Env, folder: &Path, node_id: &str, shards: u16, format: u32) -> Result<()> {
     Identity { is_restored: true, ..new_identity(env, node_id, shards, format) }.write(env, folder).await
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::base::features::{Feature, Features};
+
+    #[test]
+    fn the_format_stands_for_all_features() {
+        let newest = Features::supported().0.ilog2();
+        let advice = "once this format is released, a new feature must raise FORMAT, which /restore/begin checks too";
+        assert_eq!((super::FORMAT, newest), (3, Feature::CorrectedResults as u32), "{advice}");
+    }
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt] [streams]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt] [streams] [logouts]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -33,6 +33,7 @@ TABLES_OF_FORMAT = {
         "siblings": "WITH (replication = 'multi', conflict = 'vector', partitions = 2)",
     },
 }
+TABLES_OF_FORMAT[3] = TABLES_OF_FORMAT[2]
 RECORDS = {b"": b"empty key", b"\0": b"", b"\0\xff": b"\0", bytes(16376): b"longest key"}
 RECORDS.update({number.to_bytes(8, "big"): b"value %d" % number for number in range(600)})
 
@@ -539,6 +540,10 @@ def start(binary, folder, kind):
     os.remove(os.path.join(folder, "certs", "ca.key"))
     ports = [FIRST_PORT + 10 * number for number in (1, 2, 3)]
     if kind == "shrunk":
+        single = Node(binary, folder, 1, 2, ["--port", str(ports[0])])
+        single.wait()
+        single.process.terminate()
+        single.process.wait()
         return [Node(binary, folder, 1, 2, ["--port", str(ports[0]), "--certs-dir", "certs", "--join", f"127.0.0.1:{ports[0]}"])]
     common = ["--certs-dir", "certs", "--join", ",".join(f"127.0.0.1:{port}" for port in ports)]
     zones = [["--zone", zone] if kind == "zones" else [] for zone in ("a", "b", "c")]
@@ -583,9 +588,35 @@ def make(binary, kind):
         print(archive, os.path.getsize(archive), "bytes")
 
 
+def make_logouts(binary: str) -> None:
+    """A node with two tokens, of which one is ended, and with the mark of its backup. It has a password, so it lies apart."""
+    with tempfile.TemporaryDirectory() as folder:
+        node = Node(binary, folder, 1, 1, ["--port", str(FIRST_PORT)])
+        try:
+            node.wait()
+            node.sql("ALTER ROLE distdb PASSWORD 'fixture'")
+            api, files = f"http://127.0.0.1:{node.http}", {"expected.json": '{"nodes": [], "queries": [], "records": []}'}
+            for name in ("ended", "kept"):
+                files[name] = json.load(HTTP.open(f"{api}/login", b'{"user": "distdb", "password": "fixture"}'))["token"]
+            HTTP.open(urllib.request.Request(f"{api}/logout", b"", {"Authorization": f"Bearer {files['ended']}"})).close()
+            backup = [binary, "backup", "backups", "--logical", "--http-port", str(node.http)]
+            subprocess.run(backup, cwd=folder, env={"DISTDB_PASSWORD": "fixture"}, check=True)
+        finally:
+            node.process.kill()
+            node.process.wait()
+        for name, text in files.items():
+            with open(os.path.join(folder, name), "w") as file:
+                file.write(text)
+        with open(os.path.join(HERE, "backups", "logouts-1.tar.xz"), "xb") as archive:
+            subprocess.run(["tar", "--owner=0", "--group=0", "--exclude=tls", "-cSJ", "-C", folder, "."], stdout=archive, check=True)
+
+
 if __name__ == "__main__":
     kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "key-clusters", "replication", "rebuilt", "streams"]
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns"}:
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns", "logouts"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
-        make(os.path.abspath(sys.argv[1]), kind)
+        if kind == "logouts":
+            make_logouts(os.path.abspath(sys.argv[1]))
+        else:
+            make(os.path.abspath(sys.argv[1]), kind)

@@ -145,13 +145,39 @@ fn an_empty_node_does_not_replace_the_backups_of_a_lost_one() {
     assert!(distdb(&empty, &["restore", text(&first), "--source", "other"]).unwrap_err().contains("Leave out"));
 }
 
+fn copy_into(data: &Path, folder: &Folder) {
+    assert!(Command::new("cp").arg("-a").arg(data).arg(folder.path()).status().unwrap().success());
+}
+
+#[test]
+fn an_earlier_copy_of_a_cluster_does_not_replace_its_backups() {
+    let (plan, copy) = (Plan::new(), Folder::new());
+    let (place, data) = (Place::new(&copy, "backups", &[]), ["data0", "data1", "data2"]);
+    let start = || [0, 1, 2].map(|number| plan.start(number)).map(|node| node.join().unwrap());
+    let nodes = start();
+    rows(&nodes[0], FILL);
+    place.backup(&nodes[0], &[]);
+    drop(nodes);
+    data.iter().for_each(|name| copy_into(&plan.folder.path().join(name), &copy));
+    let nodes = start();
+    rows(&nodes[0], "INSERT INTO t VALUES (4)");
+    assert!(place.backup(&nodes[1], &["--keep", "1"]).contains("removed"));
+    drop(nodes);
+    (0..3).for_each(|number| plan.lose_data(number));
+    data.iter().for_each(|name| copy_into(&copy.path().join(name), &plan.folder));
+    assert!(place.refuses(&start()[1], &["--keep", "1"]).contains("an earlier copy"));
+}
+
 #[test]
 fn an_earlier_copy_of_a_data_directory_does_not_replace_its_backups() {
     let (folder, copy) = (Folder::new(), Folder::new());
-    folder.start().kill();
-    assert!(Command::new("cp").arg("-a").arg(folder.path().join("data")).arg(copy.path()).status().unwrap().success());
+    rows(&folder.start(), FILL);
+    copy_into(&folder.path().join("data"), &copy);
     let (real, earlier) = (folder.start(), copy.start());
-    rows(&real, FILL);
+    rows(&real, "INSERT INTO t VALUES (4)");
+    // Neither a later catalog nor more backups make it pass.
+    rows(&earlier, "CREATE TABLE later (id int)");
+    (0..4).for_each(|_| drop(Place::new(&copy, "own", &[]).backup(&earlier, &[])));
     for place in Place::each_kind(&folder) {
         place.backup(&real, &["--keep", "1"]);
         assert!(place.refuses(&earlier, &["--keep", "1"]).contains("an earlier copy"));

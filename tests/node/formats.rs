@@ -136,7 +136,9 @@ fn exercise(name: &str) {
     inspect_and_scrub(folder.path(), &expected);
     for member in &expected.nodes {
         let label = label(&folder.path().join(&member.data));
-        assert!(label.contains("format = 2") && !label.contains("is_migrating"), "{name}: {label}");
+        let is_as_member = label.contains("is_member = true") && !name.starts_with("3-");
+        let format = if is_as_member { "format = 2" } else { "format = 3" };
+        assert!(label.contains(format) && !label.contains("is_migrating"), "{name}: {label}");
     }
     if let [member] = &expected.nodes[..]
         && !member.flags.iter().any(|flag| flag == "--join")
@@ -380,6 +382,47 @@ fn a_refused_start_leaves_a_folder_in_its_format() {
     assert_eq!(label(&data), before);
 }
 
+/// The releases refuse a higher format than their own in all these files, and the parameter `format` of a restore.
+#[test]
+fn a_single_node_and_its_backups_name_a_format_that_no_release_reads() {
+    use crate::{backup::files, membership};
+    let (folder, expected) = unpack("2-long-values.tar.xz");
+    let flags = ["--node-id", expected.nodes[0].name.as_str()];
+    let data = folder.path().join(&expected.nodes[0].data);
+    assert!(label(&data).contains("format = 2"));
+    let node = Node::start(data.clone(), &flags).unwrap_or_else(|log| panic!("{log}"));
+    assert!(label(&data).contains("format = 3") && !label(&data).contains("is_migrating"));
+    let backups = folder.path().join("backups");
+    for (kind, file, format) in [(&[][..], "BACKUP", "format = 3"), (&["--logical"][..], "MANIFEST", "\"format\":3")] {
+        membership::distdb(&node, &[&["backup", backups.to_str().unwrap()][..], kind].concat()).unwrap();
+        assert!(std::fs::read_to_string(&files(&backups, file)[0]).unwrap().contains(format), "{file}");
+    }
+    let mut api = crate::api::Api::new(node.http_port);
+    let reply = api.send("POST", "/restore/begin?timestamp=1&format=4", &[("X-Distdb-Command", "1")], b"");
+    assert_eq!(reply.json()["error"]["code"], "0A000");
+}
+
+#[test]
+fn stored_logouts_and_marks_of_backups_keep_their_meaning() {
+    use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+    let (folder, _) = unpack("backups/logouts-1.tar.xz");
+    let (data, backups) = (folder.path().join("data1"), folder.path().join("backups"));
+    let node = distdb::Node::start(Config { memory_bytes: 256 << 20, ..Config::embedded(&data) }).unwrap();
+    // The tokens have expired long ago, so the node is asked for their ids.
+    let has_ended = ["ended", "kept"].map(|file| {
+        let token = URL_SAFE_NO_PAD.decode(std::fs::read(folder.path().join(file)).unwrap()).unwrap();
+        let id = (u64::from_be_bytes(token[1..9].try_into().unwrap()), token[9..21].try_into().unwrap());
+        node.run_on(node.owner_of(b""), move |core| async move { core.access().has_logged_out("distdb", id) }).unwrap()
+    });
+    assert_eq!(has_ended, [true, false]);
+    node.stop().unwrap();
+    let node = Node::start(data, &[]).unwrap_or_else(|log| panic!("{log}"));
+    let mut backup = Command::new(env!("CARGO_BIN_EXE_distdb"));
+    backup.arg("backup").arg(backups).args(["--keep", "1", "--http-port", &node.http_port.to_string()]);
+    let output = backup.env("DISTDB_PASSWORD", "fixture").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("removed"), "{output:?}");
+}
+
 #[test]
 fn a_folder_is_migrated_before_its_cores_change() {
     for cores in [1, 3] {
@@ -393,11 +436,11 @@ fn a_folder_is_migrated_before_its_cores_change() {
 fn a_newer_format_is_refused_whatever_else_its_label_says() {
     let (folder, _) = unpack("1-own-records.tar.xz");
     let data = folder.path().join("data");
-    std::fs::write(data.join("NODE"), "format = 3\n").unwrap();
+    std::fs::write(data.join("NODE"), "format = 4\n").unwrap();
     let refused = folder.start_with(&[]).err().unwrap();
-    assert!(refused.contains("has format 3; this distdb reads up to 2"), "{refused}");
+    assert!(refused.contains("has format 4; this distdb reads up to 3"), "{refused}");
     let scrubbed = distdb(&["scrub"], &data);
-    assert!(!scrubbed.status.success() && String::from_utf8_lossy(&scrubbed.stderr).contains("has format 3"));
+    assert!(!scrubbed.status.success() && String::from_utf8_lossy(&scrubbed.stderr).contains("has format 4"));
 }
 
 #[test]

@@ -77,10 +77,10 @@ fn a_newer_format_is_refused() {
     drop(folder.start());
     let path = folder.path().join("data/NODE");
     let text = std::fs::read_to_string(&path).unwrap();
-    assert!(text.contains("format = 2"), "{text}");
+    assert!(text.contains("format = 3"), "{text}");
     // Its first line is a checksum, which not every version writes.
     let (_, content) = text.split_once('\n').unwrap();
-    std::fs::write(&path, content.replace("format = 2", "format = 9")).unwrap();
+    std::fs::write(&path, content.replace("format = 3", "format = 9")).unwrap();
     let newer = folder.start_with(&[]).err().expect("a newer format is refused");
     assert!(newer.contains("format 9"), "{newer}");
 }

@@ -121,6 +121,7 @@ impl Holds {
             }
         }
         let (cores, orders) = at_once(shard, shard.router().cores()).await?;
+        let source = self.1.claim(shard).await?;
         let hold = format!("{:016x}", shard.env().random_u64());
         let taken_at = u64::try_from(shard.env().wall_micros() / 1_000_000).unwrap_or(0);
         let until = shard.env().now() + KEPT_FOR;
@@ -135,7 +136,7 @@ impl Holds {
             }
         };
         shard.env().spawn(TaskClass::Background, expire).detach();
-        let (node_id, source) = (self.0.node_id.clone(), Claim::of(shard, self.1.directory));
+        let node_id = self.0.node_id.clone();
         let moment = Moment { hold, node_id, taken_at, cores, format: crate::node::folder::FORMAT, source };
         serde_json::to_value(moment).map_err(|cause| Error::internal("a path is not valid UTF-8").with_cause(cause))
     }

@@ -16,12 +16,20 @@ use std::collections::BTreeMap;
 pub struct SystemRows(pub BTreeMap<Vec<u8>, Vec<u8>>);
 
 /// Whether a row goes to the cluster as it is. These record numbers that must not be given out again, and slots,
-/// whose readers must learn that they are invalid.
+/// whose readers must learn that they are invalid. The marks let the cluster continue the node's backups.
 fn is_copied(key: &[u8]) -> bool {
-    Counter::id_of(key).is_some() || key.starts_with(&StorageBlock::count_key()) || SystemRows::is_slot(key)
+    Counter::id_of(key).is_some()
+        || key.starts_with(&StorageBlock::count_key())
+        || SystemRows::is_slot(key)
+        || key == SystemRows::backup_marks_key()
 }
 
 impl SystemRows {
+    /// The key of the marks that backups leave in their source.
+    pub fn backup_marks_key() -> Vec<u8> {
+        key::prefix(catalog::SYSTEM_STORAGE, crate::base::ids::IndexId(43), PartitionId(0)).to_vec()
+    }
+
     /// Whether a row is that of a replication slot.
     pub fn is_slot(key: &[u8]) -> bool {
         key.starts_with(&key::prefix(catalog::SYSTEM_STORAGE, crate::cluster::slots::INDEX, PartitionId(0)))

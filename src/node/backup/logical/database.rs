@@ -19,7 +19,7 @@ pub fn restore_database(
     post: Post<'_>,
     watch: Watch,
 ) -> Result<(DatabaseRestore, Loaded)> {
-    let (steps, catalog) = (Steps::new(post, "database", choice), source.catalog()?);
+    let (steps, catalog) = (Steps::new(post, source, "database", choice), source.catalog()?);
     let (backup, target) = (decode_catalog(&catalog)?, |step: RestoreStep, rows: &[u8]| steps.send(step, rows));
     let DatabaseRestore { restore, id, tables, oids, notes, .. } =
         steps.take(RestoreStep::Begin { timestamp: source.timestamp() }, &catalog)?;

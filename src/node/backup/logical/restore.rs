@@ -2,13 +2,17 @@
 
 use super::{Post, Saved, Source, invalid_response, retry};
 use crate::{
-    base::ids::{IndexId, ShardId, StorageId, TableId},
+    base::{
+        ids::{IndexId, ShardId, StorageId, TableId},
+        sqlstate::SqlState,
+    },
     config::NodeConfig,
     coordinator::{OidTranslation, RestoreStep, backup_rows},
     error::{Error, Result},
     node::{
         Node, Progress, Watch,
         backup::{Restored, restore::fill_empty},
+        folder::MEMBER_FORMAT,
     },
 };
 use std::{collections::BTreeSet, path::Path};
@@ -36,9 +40,24 @@ pub fn restore(folder: &Path, post: Post<'_>, watch: Watch) -> Result<Loaded> {
 /// The same from any source.
 pub fn restore_from(source: &dyn Source, post: Post<'_>, watch: Watch) -> Result<Loaded> {
     let target = |step: RestoreStep, rows: &[u8]| -> Result<Option<StorageId>> {
-        serde_json::from_value(post(&path_of(step), rows)?["restore"].take()).map_err(invalid_response)
+        let mut answer = post_step(post, source.format(), &path_of(step), rows)?;
+        serde_json::from_value(answer["restore"].take()).map_err(invalid_response)
     };
     load(source, &target, watch)
+}
+
+/// Sends a step. The first one names a format that a target may be too old for. Releases up to 0.4 refuse that parameter.
+pub(super) fn post_step(post: Post<'_>, format: u32, path: &str, rows: &[u8]) -> Result<serde_json::Value> {
+    if format <= MEMBER_FORMAT || !path.starts_with("/restore/begin") {
+        return post(path, rows);
+    }
+    post(&format!("{path}&format={format}"), rows).map_err(|error| match error.message() {
+        "unknown parameter \"format\"" => {
+            Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("the target cannot read a backup of format {format}"))
+                .with_hint("Upgrade all its nodes.")
+        }
+        _ => error,
+    })
 }
 
 /// Drops what an interrupted restore has left in a cluster.

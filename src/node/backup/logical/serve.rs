@@ -20,7 +20,12 @@ use crate::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    time::Duration,
+};
 
 /// How long a snapshot is kept for a command that says nothing.
 const IDLE_MAX: Duration = Duration::from_secs(90);
@@ -107,9 +112,17 @@ pub struct Exports {
     pub registry: Option<Registry>,
     /// The number of the node's data directory.
     pub(crate) directory: u64,
+    /// A random number for this start of the node.
+    run: Rc<OnceCell<u64>>,
 }
 
 impl Exports {
+    /// The source of a backup whose snapshot is taken.
+    pub(in crate::node::backup) async fn claim(&self, shard: &Shard) -> Result<Option<Claim>> {
+        // TOML has no numbers beyond 63 bits.
+        Claim::of(shard, self.directory, *self.run.get_or_init(|| shard.env().random_u64() >> 1)).await
+    }
+
     /// Takes a snapshot, and says what it has.
     pub async fn begin(&self, shard: &Shard, options: ExportOptions) -> Result<Value> {
         let (may_skip, past) = (options.skips_unavailable, options.as_of_micros);
@@ -117,6 +130,7 @@ impl Exports {
         let (env, (export, contents)) = (shard.env().clone(), Export::begin_with(shard, options).await?);
         let anchor = Anchor::read(shard, slots, contents.timestamp).await?;
         let created = created(shard, contents.timestamp).await?;
+        let source = self.claim(shard).await?;
         let warning = match past {
             Some(micros) => history::warning(shard.kv(), micros).await?,
             None => None,
@@ -145,7 +159,6 @@ impl Exports {
         let (timestamp, catalog) = (contents.timestamp, PackedRows::of(&contents.catalog));
         let (skipped, as_of) = (may_skip.then_some(contents.skipped), past.map(system_time::show));
         let (parts, warning) = (contents.parts, warning.map(|warning| warning.message().to_owned()));
-        let source = Claim::of(shard, self.directory);
         to_json(&Begun {
             backup,
             format: FORMAT,

@@ -16,6 +16,7 @@ use crate::{
     node::{
         Progress, Watch,
         backup::{origin::Origin, restore::no_backup, store::Store},
+        folder::FORMAT,
     },
 };
 use std::{
@@ -40,6 +41,11 @@ pub trait Source {
     fn skipped(&self) -> Vec<Part>;
     /// Gives each row and index entry of some tables once, in any order. A restore calls it once.
     fn send(&self, tables: &BTreeSet<TableId>, sink: Sink<'_>) -> Result<()>;
+
+    /// The data format that a target must read.
+    fn format(&self) -> u32 {
+        FORMAT
+    }
 
     /// The catalog to publish, if the sequences of [`Source::catalog`] may be behind the rows of these tables.
     fn corrected_catalog(&self, _tables: &BTreeSet<TableId>) -> Result<Option<Vec<u8>>> {
@@ -157,6 +163,10 @@ impl Source for Saved {
         let wanted = || self.manifest.parts.iter().filter(|stored| tables.contains(&stored.part.table));
         let parts = wanted().flat_map(|stored| std::iter::repeat_n(&stored.part, stored.chunks.len()));
         parts.zip(self.read(wanted().flat_map(|stored| &stored.chunks))).try_for_each(|(part, rows)| sink(part, &rows?))
+    }
+
+    fn format(&self) -> u32 {
+        self.manifest.format
     }
 
     fn corrected_catalog(&self, tables: &BTreeSet<TableId>) -> Result<Option<Vec<u8>>> {

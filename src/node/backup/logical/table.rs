@@ -2,7 +2,7 @@
 
 use super::{
     NodeCopy, Post, Saved, Source, invalid_response, is_logical,
-    restore::{discard_after, path_of, send_rows},
+    restore::{discard_after, path_of, post_step, send_rows},
     retry,
 };
 use crate::{
@@ -30,7 +30,7 @@ pub fn restore_table_from(
     post: Post<'_>,
     watch: Watch,
 ) -> Result<(TableRestore, u64)> {
-    let (steps, catalog) = (Steps::new(post, "only", choice), source.catalog()?);
+    let (steps, catalog) = (Steps::new(post, source, "only", choice), source.catalog()?);
     let target = |step: RestoreStep, rows: &[u8]| steps.send(step, rows);
     let TableRestore { restore, table, notes, .. } =
         steps.take(RestoreStep::Begin { timestamp: source.timestamp() }, &catalog)?;
@@ -51,27 +51,28 @@ pub fn restore_table_from(
 /// The requests of a restore of one table or database.
 pub(super) struct Steps<'p> {
     post: Post<'p>,
+    format: u32,
     names: String,
 }
 
 impl<'p> Steps<'p> {
     /// `kind` is the parameter that names the choice.
-    pub fn new(post: Post<'p>, kind: &str, choice: &TableChoice) -> Steps<'p> {
+    pub fn new(post: Post<'p>, source: &dyn Source, kind: &str, choice: &TableChoice) -> Steps<'p> {
         let parameter = |name: &str, value: &str| format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
         let mut names = parameter(kind, &choice.name);
         names.extend(choice.new_name.as_deref().map(|name| parameter("as", name)));
-        Steps { post, names }
+        Steps { post, format: source.format(), names }
     }
 
     /// The same with one more parameter.
     pub fn with(&self, name: &str, number: u32) -> Steps<'p> {
-        Steps { post: self.post, names: format!("{}&{name}={number}", self.names) }
+        Steps { names: format!("{}&{name}={number}", self.names), ..*self }
     }
 
     /// The first or the last step.
     pub fn take<T: DeserializeOwned>(&self, step: RestoreStep, catalog: &[u8]) -> Result<T> {
         let path = format!("{}{}", path_of(step), self.names);
-        serde_json::from_value(retry(|| (self.post)(&path, catalog))?).map_err(invalid_response)
+        serde_json::from_value(retry(|| post_step(self.post, self.format, &path, catalog))?).map_err(invalid_response)
     }
 
     /// Any other step.

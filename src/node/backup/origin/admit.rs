@@ -3,6 +3,7 @@
 use super::{
     Claim, Origin,
     entries::{self, Entry, continues},
+    marks::Marks,
 };
 use crate::{
     base::sqlstate::SqlState,
@@ -27,6 +28,7 @@ pub struct Rules {
 pub(in crate::node::backup) struct Owner {
     /// What its backup records. `None` if the node is too old to say.
     pub origin: Option<Origin>,
+    marks: Marks,
     slots: Vec<String>,
 }
 
@@ -62,11 +64,11 @@ pub(in crate::node::backup) fn admit(
     let is_foreign = recorded.is_some() && continued.is_none();
     let last = recorded.as_ref().map(|(_, last)| last);
     let is_behind = claim.as_ref().zip(last).is_some_and(|(claim, last)| claim.is_behind(last));
-    let origin = continued.or_else(|| claim.map(|claim| claim.first(last)));
-    let mut owner = Owner { origin, slots };
+    let origin = continued.or_else(|| claim.as_ref().map(|claim| claim.first(last)));
+    let mut owner = Owner { origin, marks: claim.map(|claim| claim.marks).unwrap_or_default(), slots };
     let objection = match (recorded, unrecorded) {
         (Some((name, _)), _) if is_behind => {
-            Some(format!("{name} has a later catalog, so this node or cluster runs on an earlier copy of its data."))
+            Some(format!("This node or cluster runs on an earlier copy of the data that {name} was made of."))
         }
         (Some((name, last)), _) if is_foreign => {
             let own = owner.origin.as_ref().map_or("too old to say which it is", |own| own.id.as_str());
@@ -111,7 +113,9 @@ impl Owner {
     /// backups that a chain of changes had before an upgrade, nor any change after them.
     fn has_made(&self, entry: &Entry) -> bool {
         match &entry.origin {
-            Some(other) => self.origin.as_ref().is_some_and(|own| own.includes(other)),
+            Some(other) => {
+                self.origin.as_ref().is_some_and(|own| own.includes(other)) && self.marks.include(other.mark)
+            }
             None => entry.slots.iter().any(|slot| self.slots.contains(slot)),
         }
     }

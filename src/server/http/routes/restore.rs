@@ -4,11 +4,13 @@
 
 use crate::{
     base::{
+        features::Feature,
         ids::{DatabaseId, IndexId, StorageId, TableId},
+        sqlstate::SqlState,
         time::Timestamp,
     },
     coordinator::{DatabaseStep, RestoreStep, TableChoice, TableStep},
-    error::Result,
+    error::{Error, Result},
     server::http::{
         access::Access,
         parameters::{Parameters, missing},
@@ -30,10 +32,25 @@ fn number<T: FromStr>(query: &mut Parameters, name: &'static str) -> Result<T> {
     query.parsed(name, "a whole number")?.ok_or_else(|| missing(name))
 }
 
+/// Fails with 0A000 unless all nodes read a backup of this data format.
+fn check_format(request: &Request, format: Option<u32>) -> Result<()> {
+    match format.unwrap_or(0) {
+        ..=2 => Ok(()),
+        3 => request.coordinator()?.shard().router().require_feature(Feature::CorrectedResults),
+        format => {
+            let message = format!("the target cannot read a backup of format {format}");
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Upgrade all its nodes."))
+        }
+    }
+}
+
 async fn run(request: Request) -> Result<Response> {
     let mut query = request.query()?;
     let step = match request.uri().path() {
-        "/restore/begin" => RestoreStep::Begin { timestamp: Timestamp(number(&mut query, "timestamp")?) },
+        "/restore/begin" => {
+            check_format(&request, query.parsed("format", "a whole number")?)?;
+            RestoreStep::Begin { timestamp: Timestamp(number(&mut query, "timestamp")?) }
+        }
         "/restore/write" => RestoreStep::Write {
             restore: StorageId(number(&mut query, "restore")?),
             table: TableId(number(&mut query, "table")?),
