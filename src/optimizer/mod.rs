@@ -23,6 +23,7 @@ mod dependent_groups;
 mod dependent_join;
 mod dependent_limit;
 mod eager_aggregation;
+mod equal_values;
 mod equality;
 pub mod estimate;
 mod exists;
@@ -96,6 +97,7 @@ pub use access::{Access, Wanted, access};
 pub use correlated::holds_one as holds_subquery;
 pub use cost::POINT as POINT_COST;
 pub use physical::narrowed;
+pub use push_down::refuses_nulls;
 
 /// A plan after all rules, with the rows that are expected of its operators.
 pub struct Optimized {

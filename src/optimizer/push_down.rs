@@ -2,6 +2,7 @@
 
 use super::{
     barriers, descend,
+    equal_values::treats_alike,
     equality::with_constant,
     key_value::column_of,
     substitution::Definitions,
@@ -76,22 +77,23 @@ fn sink(plan: &mut Plan, mut predicates: Vec<Expr>, budget: &mut Budget) -> Vec<
             push(&mut plan.inputs[0], Vec::new(), budget);
             barriers::split(predicates, &plan.inputs[0], |nodes| budget.take(nodes))
         }
-        Operator::Distinct => reading_only(predicates, |_| true),
+        Operator::Distinct => on_keys(predicates, |_| true),
         Operator::Compute(expressions) => substituted(predicates, Definitions { ids, expressions }, budget),
         Operator::Aggregate { groups, .. } if !groups.is_empty() => {
-            let (of_groups, mut above) = reading_only(predicates, |id| ids[..groups.len()].contains(&id));
+            let (of_groups, mut above) = on_keys(predicates, |id| ids[..groups.len()].contains(&id));
             let (below, others) = substituted(of_groups, Definitions { ids, expressions: groups }, budget);
             above.extend(others);
             (below, above)
         }
-        Operator::Sequential(operation) => reading_only(predicates, |id| match &**operation {
-            // Whole partitions may go, but no single rows of one.
-            Operation::Window(window) => window
-                .partition
-                .iter()
-                .any(|key| matches!(key.expression, Expr::Column { position, .. } if position == id)),
-            _ => !ids.contains(&id),
-        }),
+        Operator::Sequential(operation) => match &**operation {
+            Operation::Window(window) => on_keys(predicates, |id| {
+                window
+                    .partition
+                    .iter()
+                    .any(|key| matches!(key.expression, Expr::Column { position, .. } if position == id))
+            }),
+            _ => reading_only(predicates, |id| !ids.contains(&id)),
+        },
         Operator::Lateral(lateral) if lateral.is_gate => {
             let (inner, above) = reading_only(predicates, |_| true);
             push(&mut plan.inputs[0], Vec::new(), budget);
@@ -118,6 +120,13 @@ fn reading_only(predicates: Vec<Expr>, is_allowed: impl Fn(Id) -> bool) -> (Vec<
     predicates
         .into_iter()
         .partition(|predicate| !is_volatile(predicate) && columns_of(predicate).into_iter().all(&is_allowed))
+}
+
+/// The same for the keys of groups or partitions. Whole ones may go, but no single rows of one.
+fn on_keys(predicates: Vec<Expr>, is_key: impl Fn(Id) -> bool) -> (Vec<Expr>, Vec<Expr>) {
+    let (mut below, mut above) = reading_only(predicates, is_key);
+    above.extend(below.extract_if(.., |predicate| !treats_alike(predicate)));
+    (below, above)
 }
 
 /// The predicates that can be written without some defined columns, so rewritten, and the others.

@@ -49,7 +49,7 @@ pub fn prepare_with_own_rows(
     if bind.state.is_for_fetch.get() {
         parsed.with_stack(|| statement.defer_locking_subqueries())?;
     }
-    let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes, needs } = statement;
+    let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes, needs, constants } = statement;
     parsed.with_stack(|| {
         own.map_or(Ok(()), |own| own_rows::add_to(&mut bound, &mut subplans, own))?;
         let known = &WithCatalog::new(bind);
@@ -72,7 +72,7 @@ pub fn prepare_with_own_rows(
         let (catalog, has_programs) = (bind.catalog, crate::sql::settings::ROW_PROGRAM_SWITCHES.iter().all(is_on));
         let whole =
             Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs, reads, catalog, has_programs };
-        let mut statement = whole.statement(bound, known)?;
+        let mut statement = Statement { constants, ..whole.statement(bound, known)? };
         // The plan of a DO block names no routine.
         if matches!(parsed.tree(), Tree::Routine(_)) {
             statement.writes = Writes::Any;
@@ -160,6 +160,7 @@ impl Whole<'_> {
             subplans,
             estimate,
             needs,
+            constants: Vec::new(),
             program,
             sensitivity: None,
         };

@@ -34,6 +34,8 @@ pub struct Statement {
     pub estimate: Estimate,
     /// The privileges that it takes to run it.
     pub needs: Vec<Need>,
+    /// The constants among its new values that may fail (`bind/constants.rs`).
+    pub constants: Vec<super::expr::Expr>,
     /// What runs in place of the plan in `body` whenever it can.
     pub program: Option<super::program::Program>,
     /// Set if the values of its parameters may give it a better plan.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt] [streams] [logouts]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [old-results] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt] [streams] [logouts]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -200,6 +200,22 @@ def fill_old_patterns(node: Node) -> list[str]:
         CREATE UNIQUE INDEX by_match ON rule (body) WHERE name LIKE pattern;
         CREATE INDEX by_words ON rule USING gin (to_tsvector('english', body)); ANALYZE;""")
     return ["SELECT id FROM rule WHERE to_tsvector('english', body) @@ 'w7'"]
+
+
+def fill_old_results(node: Node) -> list[str]:
+    """Indexes and a view on functions that release 0.5 has corrected. Only a build with key revision 1 makes this fixture."""
+    node.sql("""
+        CREATE EXTENSION citext;
+        CREATE TABLE item (id int PRIMARY KEY, word text COLLATE pg_unicode_fast, doc jsonb, mail citext);
+        INSERT INTO item VALUES (1, 'Straße1', '["1", "n/a"]', 'aX@bx');
+        INSERT INTO item SELECT g, 'Straße' || g, '[]', repeat('a', g) || 'aaaax' FROM generate_series(2, 900) g;
+        CREATE FUNCTION at_sign(mail citext) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$BEGIN RETURN strpos(mail, 'x'); END$$;
+        CREATE UNIQUE INDEX by_fold ON item (casefold(word)); CREATE INDEX by_path ON item ((doc @? '$[*].double()'));
+        CREATE INDEX by_routine ON item (at_sign(mail)); CREATE INDEX unaffected ON item (strpos(mail, 'x'));
+        CREATE VIEW placed AS SELECT id, mail, strpos(mail, 'x') AS place FROM item;
+        CREATE TYPE named AS (name citext); CREATE TABLE paired (v named UNIQUE);
+        INSERT INTO paired VALUES (ROW('a')), (ROW('A')); ANALYZE;""")
+    return ["SELECT place FROM placed WHERE id = 1", "SELECT v::text FROM paired ORDER BY 1"]
 
 
 def fill_corrected_keys(node: Node) -> list[str]:
@@ -563,7 +579,7 @@ def make(binary, kind):
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "gin": fill_gin, "empty-gin": fill_empty_gin, "old-keys": fill_old_keys, "old-patterns": fill_old_patterns,
-                       "corrected-keys": fill_corrected_keys, "streams": fill_streams,
+                       "corrected-keys": fill_corrected_keys, "old-results": fill_old_results, "streams": fill_streams,
                        "defaults": fill_defaults, "scalable": fill_scalable, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent, "index-keyspaces": fill_index_keyspaces,
@@ -613,7 +629,7 @@ def make_logouts(binary: str) -> None:
 
 if __name__ == "__main__":
     kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "key-clusters", "replication", "rebuilt", "streams"]
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns", "logouts"}:
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns", "old-results", "logouts"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
         if kind == "logouts":

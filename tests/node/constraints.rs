@@ -156,3 +156,64 @@ fn constraints_hold_across_nodes() {
     let plan = Plan::new();
     check_all(&start_all(&plan).iter().collect::<Vec<_>>());
 }
+
+/// The trigger that docs/constraints.md gives in place of an exclusion constraint.
+fn manual_trigger() -> &'static str {
+    let section = include_str!("../../docs/constraints.md").split_once("## Rows that must not overlap").unwrap().1;
+    section.split("```").nth(1).unwrap().trim_start_matches("sql")
+}
+
+/// Both ways that the hints name keep two open transactions from booking the same hours.
+fn check_overlaps(nodes: &[&Node]) {
+    const BOOK: &str = "INSERT INTO booking VALUES (1, '2027-05-01 10:00', '2027-05-01 12:00')";
+    let (mut first, mut second) = (nodes[0].connect(), nodes[nodes.len() - 1].connect());
+    for refused in ["EXCLUDE USING gist (a WITH =, b WITH &&)", "PRIMARY KEY (a, b WITHOUT OVERLAPS)"] {
+        let error = first.batch_execute(&format!("CREATE TABLE stay (a int, b int[], {refused})")).unwrap_err();
+        let hint = error.as_db_error().unwrap().hint().unwrap();
+        assert!(
+            ["SERIALIZABLE", "READ COMMITTED", "pg_advisory_xact_lock"].iter().all(|it| hint.contains(it)),
+            "{hint}"
+        );
+    }
+    run(&mut first, manual_trigger());
+    assert_eq!(state(&mut first, &format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {BOOK}")), "P0001");
+    run(&mut first, "ROLLBACK");
+
+    run(&mut first, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; {BOOK}"));
+    run(&mut second, "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT count(*) FROM booking");
+    let late = thread::spawn(move || (state(&mut second, BOOK), second));
+    let mut observer = nodes[nodes.len() - 1].connect();
+    let waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    while rows(&mut observer, waiting).is_empty() {
+        assert!(!late.is_finished(), "the second booking did not wait");
+    }
+    run(&mut first, "COMMIT");
+    let (refusal, mut second) = late.join().unwrap();
+    assert_eq!(refusal, "23P01");
+    run(&mut second, "ROLLBACK");
+    assert_eq!(rows(&mut first, "DELETE FROM booking RETURNING room"), [["1"]]);
+
+    // The same check without its lock.
+    let body = &rows(&mut first, "SELECT prosrc FROM pg_proc WHERE proname = 'refuse_overlap'")[0][0];
+    let check = &body[body.find("IF EXISTS").unwrap()..];
+    let replace =
+        format!("CREATE OR REPLACE FUNCTION refuse_overlap() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {check}$$");
+    run(&mut first, &replace);
+    run(&mut first, &format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {BOOK}"));
+    run(&mut second, &format!("BEGIN ISOLATION LEVEL SERIALIZABLE; {BOOK}"));
+    run(&mut first, "COMMIT");
+    assert_eq!(state(&mut second, "COMMIT"), "40001");
+    assert_eq!(rows(&mut first, "SELECT count(*) FROM booking"), [["1"]]);
+}
+
+#[test]
+fn a_trigger_keeps_bookings_apart_on_one_node() {
+    let folder = Folder::new();
+    check_overlaps(&[&folder.start()]);
+}
+
+#[test]
+fn a_trigger_keeps_bookings_apart_across_nodes() {
+    let plan = Plan::new();
+    check_overlaps(&start_all(&plan).iter().collect::<Vec<_>>());
+}

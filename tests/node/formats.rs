@@ -322,6 +322,34 @@ fn an_older_index_misses_no_rows_after_corrected_patterns_or_a_passing_extension
 }
 
 #[test]
+fn indexes_of_release_0_4_follow_corrected_functions_and_its_other_definitions_keep_their_meaning() {
+    let (folder, expected) = unpack("2-old-results.tar.xz");
+    let node = start(folder.path(), &expected.nodes).remove(0);
+    let found = [
+        ("casefold(word) = 'strasse1'", "by_fold"),
+        ("(doc @? '$[*].double()') = true", "by_path"),
+        ("at_sign(mail) = 2", "by_routine"),
+        ("strpos(mail::text, 'x') = 5", "unaffected"),
+    ];
+    let query = |condition: &str| format!("SELECT id FROM item WHERE {condition}");
+    found.iter().for_each(|(condition, _)| assert_eq!(rows(&node, &query(condition)), ["1"], "{condition}"));
+    crate::partitions::eventually("the rebuild", || !node.http("GET", "/health").1.contains("was built with"));
+    for (condition, index) in found {
+        assert!(rows(&node, &format!("EXPLAIN {}", query(condition))).concat().contains(index), "{condition}");
+        assert_eq!(rows(&node, &query(condition)), ["1"], "{condition}");
+    }
+    let duplicate = node.connect().batch_execute("INSERT INTO item (id, word) VALUES (0, 'STRASSE1')").unwrap_err();
+    assert_eq!(duplicate.code().unwrap().code(), "23505");
+    assert_eq!(rows(&node, "SELECT place, strpos(mail, 'x') FROM placed WHERE id = 1"), ["5|2"]);
+    assert!(rows(&node, "SELECT pg_get_viewdef('placed')").concat().contains("::text"));
+    // A unique key that could no longer be made stays usable.
+    rows(&node, "ALTER TABLE paired ADD n int; REINDEX TABLE paired; INSERT INTO paired VALUES (ROW('b'))");
+    assert_eq!(rows(&node, "SELECT count(*), count(DISTINCT v) FROM paired"), ["3|2"]);
+    assert!(!crate::gin::verify(&node).contains("by_"));
+    assert!(!node.terminate().1.contains("unaffected"));
+}
+
+#[test]
 fn an_older_index_keeps_its_byte_order_until_it_is_rebuilt() {
     let (folder, expected) = unpack("2-byte-keys.tar.xz");
     let nodes = start(folder.path(), &expected.nodes);

@@ -21,10 +21,15 @@ fn fields_of(shape: i32) -> Option<Arc<[RowField]>> {
 
 /// Compares two rows of a shape.
 pub(crate) fn compare_fields(a: &Arc<[Value]>, b: &Arc<[Value]>, shape: i32) -> Ordering {
-    let Some(fields) = fields_of(shape).filter(|fields| fields.len() == a.len() && fields.len() == b.len()) else {
+    let fits = |fields: &[RowField], row: &[Value]| row.len() <= fields.len() && field_values(row).len() == row.len();
+    let Some(fields) = fields_of(shape).filter(|fields| fits(fields, a) && fits(fields, b)) else {
         return row_key(a, shape).compare(&row_key(b, shape));
     };
-    let mut orders = fields.iter().zip(a.iter().zip(b.iter())).map(|(field, (a, b))| a.compare_as(b, field.data_type));
+    // A row that was stored before its type got more attributes has NULL in those.
+    let order = |(at, field): (usize, &RowField)| {
+        a.get(at).unwrap_or(&Value::Null).compare_as(b.get(at).unwrap_or(&Value::Null), field.data_type)
+    };
+    let mut orders = fields.iter().enumerate().filter(|(_, field)| !field.dropped).map(order);
     orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
 }
 
@@ -48,7 +53,10 @@ pub fn comparison_key(value: Value, order: Order) -> Value {
 fn row_key(row: &Arc<[Value]>, shape: i32) -> Value {
     let (values, fields) =
         (field_values(row), described_fields(row).map(Arc::<[RowField]>::from).or_else(|| fields_of(shape)));
-    let Some(fields) = fields.filter(|fields| fields.len() == values.len()) else { return Value::Record(row.clone()) };
-    let key = |(value, field): (&Value, &RowField)| comparison_key(value.clone(), Order::uncollated(field.data_type));
+    let Some(fields) = fields.filter(|fields| fields.len() >= values.len()) else { return Value::Record(row.clone()) };
+    let key = |(value, field): (&Value, &RowField)| match field.dropped {
+        true => Value::Null,
+        false => comparison_key(value.clone(), Order::uncollated(field.data_type)),
+    };
     Value::Record(values.iter().zip(fields.iter()).map(key).collect())
 }

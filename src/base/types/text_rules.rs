@@ -188,6 +188,11 @@ impl TextRules {
         self.0 & UNICODE_CASE != 0
     }
 
+    /// Whether a letter may change into several.
+    pub fn has_full_case(self) -> bool {
+        self.0 & FULL_CASE != 0
+    }
+
     /// Whether the case of a text changes as it does in the `C` locale.
     pub fn is_like_ascii(self, text: &[u8]) -> bool {
         !self.has_unicode_case() || self.0 & TURKIC_CASE == 0 && text.is_ascii()
@@ -217,6 +222,33 @@ impl TextRules {
         } else {
             text.chars().map(simple_upper).collect()
         }
+    }
+
+    /// Unicode's full or simple case folding. With a few exceptions, that is the lower case of a letter's upper case.
+    pub fn folded(self, text: &str) -> String {
+        if self.is_like_ascii(text.as_bytes()) {
+            return text.to_ascii_lowercase();
+        }
+        fiber::charge(30 * text.len());
+        let (is_turkic, mut out) = (self.0 & TURKIC_CASE != 0, String::with_capacity(text.len()));
+        for letter in text.chars() {
+            match letter {
+                'I' if is_turkic => out.push('ı'),
+                'İ' if is_turkic => out.push('i'),
+                'ı' => out.push(letter),
+                // Cherokee had only capitals at first.
+                '\u{13a0}'..='\u{13fd}' | '\u{ab70}'..='\u{abbf}' => out.push(simple_upper(letter)),
+                _ if self.has_full_case() => out.extend(
+                    unicode::to_lowercase(letter).flat_map(unicode::to_uppercase).flat_map(unicode::to_lowercase),
+                ),
+                'İ' => out.push(letter),
+                '\u{1fd3}' => out.push('\u{390}'),
+                '\u{1fe3}' => out.push('\u{3b0}'),
+                '\u{fb05}' => out.push('\u{fb06}'),
+                _ => out.push(simple_lower(simple_upper(letter))),
+            }
+        }
+        out
     }
 
     /// Each word with a capital and otherwise in lower case. Words are runs of letters and digits.

@@ -48,6 +48,9 @@ pub struct Meanings {
     /// The record of a view or expression is known to have all fields and labels. Needs the feature `bound_definitions`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_complete: bool,
+    /// Functions such as `strpos` ignore the case of its `citext` arguments. Needs the feature `corrected_results`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_citext_calls: bool,
 }
 
 impl Meanings {

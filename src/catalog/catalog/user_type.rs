@@ -172,6 +172,18 @@ impl Catalog {
         rows.any(|fields| fields.iter().any(|field| !field.dropped && field.data_type.kind.is_object_name()))
     }
 
+    /// The type itself, and the types and tables that depend on it, directly or not.
+    pub fn containers(&self, oid: u32) -> BTreeSet<u32> {
+        let (mut found, mut open) = (BTreeSet::new(), vec![oid]);
+        while let Some(next) = open.pop() {
+            let can_contain = self.user_type(next).is_some() || self.table(TableId(next)).is_some();
+            if can_contain && found.insert(next) {
+                open.extend(self.users_of(next));
+            }
+        }
+        found
+    }
+
     /// Whether rows and arrays nest so deeply in a type that no other type may contain it.
     pub fn is_too_deep(&self, declared: DeclaredType) -> bool {
         let mut level: BTreeSet<u32> = declared.dependency().into_iter().collect();

@@ -14,7 +14,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         BindContext,
-        bind::{index_zones::current_rules, multi_rules::check_definition},
+        bind::{index_zones::current_rules, multi_rules::check_definition, outdated_indexes::common_revision},
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -62,8 +62,7 @@ fn record_zone_rules(execution: &Execution<'_>, table: &mut Table) {
     let (catalog, settings) = (execution.connection.catalog(), &execution.connection.settings);
     let old = catalog.table(table.id).filter(|old| old.storage == table.storage);
     // Until then, older nodes add entries too.
-    let are_all_upgraded = execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys);
-    let revision = if are_all_upgraded { crate::catalog::index::KEY_REVISION } else { 0 };
+    let revision = common_revision(|feature| execution.connection.core.shard.router().is_enabled(feature));
     for index in &mut table.indexes {
         index.zone_rules = match old.and_then(|old| old.index(index.id)) {
             Some(filled) => filled.zone_rules.clone(),

@@ -231,9 +231,10 @@ fn check_not_built_in(define: &Define, catalog: &Catalog) -> Result<()> {
 }
 
 /// Fails if the statement has added something that a node of the cluster cannot read. Otherwise the catalog gets the row that
-/// older builds refuse.
+/// older builds refuse. It also fails for a unique key that no node can enforce.
 fn require_application_sql(execution: &mut Execution<'_>, before: &Catalog) -> Result<()> {
     let catalog = execution.connection.catalog();
+    crate::sql::bind::row_comparison::check_unique_keys(&catalog, before)?;
     let is_shared = execution.connection.catalog_change().is_some();
     if is_shared && !catalog.has_application_sql() && catalog.needs_application_sql(before) {
         execution.connection.core.shard.router().require_feature(Feature::ApplicationSql)?;

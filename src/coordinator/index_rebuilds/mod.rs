@@ -84,7 +84,7 @@ fn outdated(shard: &Shard, catalog: &Catalog, table: &Table, index: &Index) -> O
 /// Whether a rebuild would give an index that all nodes can trust.
 fn all_nodes_agree(shard: &Shard, reason: Outdated) -> bool {
     match reason {
-        Outdated::Corrected => shard.router().is_enabled(Feature::CorrectedKeys),
+        Outdated::Corrected => outdated_indexes::are_all_upgraded(|feature| shard.router().is_enabled(feature)),
         Outdated::OtherZones => false,
         Outdated::MixedZones => disagreement(shard).is_none(),
     }

@@ -26,7 +26,7 @@ pub fn is_needed(shard: &Shard, index: &Index, reason: Outdated) -> bool {
         Outdated::Corrected => {
             index.state == IndexState::Valid
                 && shard.router().is_enabled(Feature::ObjectLocks)
-                && !shard.router().is_enabled(Feature::CorrectedKeys)
+                && !super::all_nodes_agree(shard, reason)
         }
     }
 }

@@ -134,7 +134,7 @@ fn error_of(severity: Option<&str>, options: Vec<(Diagnostic, String)>) -> Resul
     Ok(error)
 }
 
-fn tell(connection: &Connection, severity: &'static str, error: Error) {
+pub fn tell(connection: &Connection, severity: &'static str, error: Error) {
     let least = connection.settings.get("client_min_messages").unwrap_or_default();
     let is_wanted = match severity {
         "DEBUG" => least.starts_with("debug"),

@@ -8,6 +8,7 @@ use super::{
     code::{Code, check_parameters, collated, split},
     conversion::{as_record, check_converted, check_domain, checked_oid},
     expressions,
+    extra_checks::compare_widths,
     loops::Effort,
     rows::RowReader,
     slot::Slot,
@@ -462,9 +463,12 @@ impl<'a> Frame<'a> {
             && only.fields.is_empty()
             && is_row(self.type_of(only.slot))
         {
+            let (is_open, to) = (self.slots[only.slot].is_open, self.type_of(only.slot));
+            compare_widths(self, |frame| is_open || row.has_width_of(to, &frame.context()))?;
             return self.assign(only, row).await;
         }
         let mut fields = row.fields(&self.context()).into_iter().map(|(_, field)| field);
+        compare_widths(self, |_| fields.len() == targets.len())?;
         for target in targets {
             self.assign(target, fields.next().unwrap_or(Typed::of(Value::Null, TypeKind::Text))).await?;
         }

@@ -11,6 +11,7 @@ mod conversion;
 mod cursors;
 mod errors;
 mod expressions;
+mod extra_checks;
 mod frame;
 mod inserts;
 mod loops;

@@ -3,7 +3,7 @@
 use super::{
     assignments,
     conversion::into_result,
-    cursors, errors,
+    cursors, errors, extra_checks,
     frame::Frame,
     inserts,
     loops::run_loop,
@@ -17,6 +17,7 @@ use crate::{
     sql::{
         access::Need,
         bind::overloads::call_parameters,
+        settings::ExtraCheck,
         syntax::program::{Action, Block, Rows, Sql, Step, Target},
     },
 };
@@ -217,8 +218,10 @@ async fn return_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<()> {
 /// A SQL statement or EXECUTE.
 async fn run_statement(frame: &mut Frame<'_>, rows: &Rows, into: &[Target], is_strict: bool) -> Result<()> {
     // STRICT must find out whether there is a second row.
-    let wanted = if into.is_empty() { ALL_ROWS } else { 1 + u64::from(is_strict) };
-    let (mut reader, is_static) = (frame.open(rows, wanted).await?, matches!(rows, Rows::Static(_)));
+    let is_static = matches!(rows, Rows::Static(_));
+    let is_checked = is_static && extra_checks::is_wanted(frame, ExtraCheck::TooManyRows);
+    let wanted = if into.is_empty() { ALL_ROWS } else { 1 + u64::from(is_strict || is_checked) };
+    let mut reader = frame.open(rows, wanted).await?;
     let sets_found = is_static && reader.has_count;
     if into.is_empty() && reader.returns_rows && is_static {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "query has no destination for result data")
@@ -232,9 +235,14 @@ async fn run_statement(frame: &mut Frame<'_>, rows: &Rows, into: &[Target], is_s
         if row.is_none() && is_strict {
             return Err(Error::new(SqlState::NO_DATA_FOUND, "query returned no rows"));
         }
-        if (is_strict || is_static && reader.has_returning()) && reader.next(&mut frame.execution).await?.is_some() {
-            return Err(Error::new(SqlState::TOO_MANY_ROWS, "query returned more than one row")
-                .with_hint("Make sure the query returns a single row, or use LIMIT 1."));
+        let needs_one = is_strict || is_static && reader.has_returning();
+        if (needs_one || is_checked) && reader.next(&mut frame.execution).await?.is_some() {
+            let error = Error::new(SqlState::TOO_MANY_ROWS, "query returned more than one row")
+                .with_hint("Make sure the query returns a single row, or use LIMIT 1.");
+            if needs_one {
+                return Err(error);
+            }
+            extra_checks::report(frame, ExtraCheck::TooManyRows, error)?;
         }
         frame.row_count = row.is_some().into();
         frame.assign_row(into, row.unwrap_or(Typed::null(reader.row_type))).await?;

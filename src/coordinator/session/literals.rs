@@ -20,7 +20,10 @@ use crate::{
     },
     error::Result,
     sql::{
-        bind::literal_values::{LiteralReader, declared_oid},
+        bind::{
+            constants,
+            literal_values::{LiteralReader, declared_oid},
+        },
         parse::{
             Parsed,
             literal_roles::{Role, roles, with_parameters},
@@ -28,7 +31,6 @@ use crate::{
         },
         plan::Statement,
         program::ReadProgram,
-        routines::sequence::checked_rows,
     },
 };
 use std::rc::Rc;
@@ -113,7 +115,7 @@ async fn entry_of(session: &Session, shape: &Shape<'_>, parsed: &Rc<Parsed>, own
         return narrowed(free);
     }
     (generic::suits_all_values(&statement) && generic::is_like(&statement, own)).then_some(())?;
-    let reader = LiteralReader::new(&roles, &statement.parameters, checked_rows(&statement.body).iter().flatten())?;
+    let reader = LiteralReader::new(&roles, &statement.parameters, constants::checked(&statement))?;
     let mut shared = prepared.shared_plan(parsed.clone(), statement);
     // The literals of this text stay in its script, its statement and its tree.
     shared.bytes += 3 * shape.text.len();

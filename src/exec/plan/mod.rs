@@ -32,6 +32,8 @@ pub struct Field {
     pub data_type: DataType,
     /// (table oid, column number from 1) when it is a plain column of a table.
     pub origin: Option<(u32, u16)>,
+    /// Its domain, or array of a domain. Only a query that CREATE TABLE AS describes is sure to have it.
+    pub domain: Option<u32>,
 }
 
 /// An operator with its inputs. Expressions name input columns by position.

@@ -2,6 +2,7 @@
 
 use super::{
     definitions::{Kind, REQUIRE_TLS, canonical, definition, unknown},
+    extra_checks::{self, EXTRA_ERRORS, EXTRA_WARNINGS, ExtraChecks},
     units::{SIZE_UNITS, duration_millis, shown_duration, shown_size, size_kib, time_in},
 };
 use crate::{
@@ -159,6 +160,9 @@ fn text_value(name: &str, value: &str, current: &dyn Fn(&str) -> Option<String>)
         },
         "default_text_search_config" => search_configuration(value)
             .ok_or_else(|| refused("Give a configuration from pg_ts_config, with its schema unless it is built in.")),
+        EXTRA_ERRORS | EXTRA_WARNINGS if ExtraChecks::parse(value).is_none() => {
+            Err(refused(&format!("Give all, none, or some of {}.", extra_checks::NAMES.join(", "))))
+        }
         "application_name" => {
             let printable = |byte: u8| if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '?' };
             Ok(names::cut(value.to_string()).bytes().map(printable).collect())

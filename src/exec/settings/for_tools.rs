@@ -81,6 +81,10 @@ pub const FOR_TOOLS: &[Definition] = &[
     setting("max_wal_size", "1GB", SIZE),
     setting("max_worker_processes", "8", INTEGER),
     setting("min_wal_size", "80MB", SIZE),
+    // These three do take effect, but few sessions set them.
+    setting("plpgsql.check_asserts", "on", Kind::Bool),
+    setting(super::EXTRA_ERRORS, "none", Kind::Text),
+    setting(super::EXTRA_WARNINGS, "none", Kind::Text),
     setting("primary_conninfo", "", Kind::ReadOnly),
     setting("recursive_worktable_factor", "10", Kind::Real(0.001, 1e6)),
     setting("reserved_connections", "0", INTEGER),

@@ -5,6 +5,7 @@
 
 mod check;
 mod definitions;
+mod extra_checks;
 mod for_tools;
 mod units;
 
@@ -18,6 +19,7 @@ pub use definitions::canonical;
 pub use definitions::definition;
 pub use definitions::unknown;
 pub use definitions::{DEFINITIONS, REQUIRE_TLS, needs_upgraded_nodes};
+pub use extra_checks::{EXTRA_ERRORS, EXTRA_WARNINGS, ExtraCheck, ExtraChecks};
 pub use for_tools::FOR_TOOLS;
 pub use units::duration_millis;
 pub use units::size_kib;

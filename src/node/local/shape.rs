@@ -75,8 +75,12 @@ impl Shape {
         // A statement reports the refusal.
         let is_read_only =
             settings.iter().rfind(|it| it.name == "default_transaction_read_only").is_some_and(|it| it.value == "on");
-        let fields =
-            table.live_columns().map(|(_, it)| Field { name: it.name.clone(), data_type: it.data_type, origin: None });
+        let fields = table.live_columns().map(|(_, it)| Field {
+            name: it.name.clone(),
+            data_type: it.data_type,
+            origin: None,
+            domain: None,
+        });
         Ok(Shape {
             shard: shard.clone(),
             keyspace: keyspace.clone(),

@@ -135,6 +135,7 @@ pub(super) struct Output {
     pub expression: Expr,
     pub name: String,
     pub origin: Option<(u32, u16)>,
+    pub domain: Option<u32>,
     pub span: Span,
     /// A cast has removed its length or precision. The expression leaves such a cast out, so that it still matches indexes.
     pub drops_modifier: bool,

@@ -2,11 +2,11 @@
 
 use super::{
     Binder,
-    anonymous_rows::comparable,
     call::{AGGREGATE_BASE, CallParts},
     collation::{collate_keys, derived_type, pass_rules, require_equality},
     order::apply_byte_order,
     position::Start,
+    row_comparison::comparable,
     scope::{Clause, Scope},
 };
 use crate::{
@@ -108,12 +108,7 @@ impl Binder<'_> {
                 require_equality(self.source, to, tree.start())?;
             }
             is_argument.iter_mut().zip(&keys).for_each(|(found, key)| *found |= argument.is_same(&key.expression));
-            let is_only_compared = distinct && name == "count";
-            arguments.push(if is_only_compared {
-                comparable(argument, false, self.context.catalog)?
-            } else {
-                argument
-            });
+            arguments.push(argument);
         }
         if distinct && is_argument.contains(&false) {
             let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
@@ -135,6 +130,9 @@ impl Binder<'_> {
         pass_rules(self.context, name, &mut arguments);
         if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {
             arguments.extend(as_json(&arguments)?);
+        }
+        if distinct {
+            arguments = arguments.into_iter().map(|it| comparable(it, false, self.context.catalog)).collect();
         }
         Ok(Aggregate { function: resolved.function, arguments, distinct, filter, order_by: keys, data_type })
     }

@@ -7,7 +7,7 @@ use super::{
     rows::{field_at, internal_call, typed_row},
 };
 use crate::{
-    base::types::{DataType, Order, RowField, TypeKind},
+    base::types::{DataType, RowField, TypeKind},
     catalog::Catalog,
     error::Result,
     sql::{expr::Expr, plan::expressions::BOOL},
@@ -39,19 +39,6 @@ pub(super) fn with_fields(row: Expr, fields: &[RowField]) -> Result<Expr> {
     let is_present = Expr::Not(Box::new(internal_call("is_null_value", vec![local], BOOL)?));
     let body = Expr::Case { branches: vec![(is_present, built)], otherwise: None, data_type };
     Ok(Expr::Let { values: vec![row], body: Box::new(body) })
-}
-
-/// The same only if the bytes of some field do not compare as its values do. Other rows remain usable as index keys.
-pub(super) fn comparable(row: Expr, is_ordering: bool, catalog: &Catalog) -> Result<Expr> {
-    let needs_type = |field: &RowField| match Order::of(field.data_type) {
-        Order::Natural => false,
-        // Values of one declared length are padded alike.
-        Order::Padded => field.data_type.length().is_none(),
-        Order::Collated { .. } => is_ordering,
-        Order::Caseless | Order::UnicodeCaseless | Order::Jsonb | Order::Fields { .. } => true,
-    };
-    let is_needed = named_fields(&row, catalog).is_some_and(|all| all.iter().any(|it| !it.dropped && needs_type(it)));
-    if is_needed { live_fields(row, catalog) } else { Ok(row) }
 }
 
 /// A value that joins others in the type `common`. If that is a record of unknown fields, a row takes its own with it.

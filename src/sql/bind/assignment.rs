@@ -403,6 +403,7 @@ impl Binder<'_> {
                 self.stored_value((stored, at), before, value, scope)?
             }
         };
+        super::constants::collect(&expression, &mut self.constants);
         assigned.whole.extend((!at.is_part).then_some(at.position));
         assigned.values.push((at.position, expression));
         Ok(())

@@ -213,8 +213,10 @@ impl Binder<'_> {
                     |(it, _)| !matches!(it, Expr::Parameter { data_type, .. } if data_type.kind == TypeKind::Void),
                 );
                 names.truncate(bound.len());
+                let may_be_of_citext = schema != Some("pg_catalog") && !variadic && names.iter().all(Option::is_none);
                 match self.user_call(schema, name, &bound, &names, variadic, span)? {
                     Some(call) => noted(self, call, scope).map(|call| self.computed_once(call, scope)),
+                    None if may_be_of_citext && let Some(call) = super::citext::call(self, name, &bound)? => Ok(call),
                     None if is_built_in(schema, name) => {
                         self.check_added_element(name, &mut bound, scope)?;
                         let call = self.built_in_call(name, bound, (&names, variadic), span)?;
@@ -357,7 +359,7 @@ impl Binder<'_> {
     ) -> Result<Expr> {
         let data_type = result_type(function, result, &arguments);
         pass_rules(self.context, name, &mut arguments);
-        with_derived_collation(Expr::Call { function, arguments, data_type })
+        with_derived_collation(super::row_comparison::call(name, function, arguments, data_type, self.context.catalog))
     }
 
     fn type_named(&self, name: &str) -> Option<DeclaredType> {

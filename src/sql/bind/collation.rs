@@ -5,9 +5,7 @@
 //! means, so a function that needs its rules gets them in the type of an argument.
 
 use super::{
-    BindContext, Binder,
-    anonymous_rows::{comparable, with_fields},
-    call_collation::is_sealed,
+    BindContext, Binder, anonymous_rows::with_fields, call_collation::is_sealed, row_comparison::comparable,
     rows::integer_literal,
 };
 use crate::{
@@ -72,7 +70,7 @@ pub(super) fn sort_key(binder: &Binder<'_>, key: Expr, source: &Expr) -> Result<
     let context = binder.context;
     match order_of(context, of_compared(binder, std::slice::from_ref(source))?.decided()?, &key) {
         Some(order) => collation_key(key, order),
-        None => comparable(ordered_row(context, key)?, true, context.catalog),
+        None => Ok(comparable(ordered_row(context, key)?, true, context.catalog)),
     }
 }
 
@@ -186,13 +184,14 @@ pub(super) fn collated_sides(
     let (context, derivation) = (binder.context, of_compared(binder, &sides).map_err(|error| binder.at(error, span))?);
     let [left, right] = sides.map(without_collate);
     if matches!(super::compare::symbol(comparison), "=" | "<>") {
-        return Ok([left, right]);
+        return Ok([left, right].map(|side| comparable(side, false, context.catalog)));
     }
-    match order_of(context, derivation.decided()?, &left) {
-        Some(order) => Ok([collation_key(left, order)?, collation_key(right, order)?]),
-        None if right.data_type().array => Ok([left, right]),
-        None => Ok([ordered_row(context, left)?, ordered_row(context, right)?]),
-    }
+    let sides = match order_of(context, derivation.decided()?, &left) {
+        Some(order) => [collation_key(left, order)?, collation_key(right, order)?],
+        None if right.data_type().array => [left, right],
+        None => [ordered_row(context, left)?, ordered_row(context, right)?],
+    };
+    Ok(sides.map(|side| comparable(side, true, context.catalog)))
 }
 
 /// The derivation for values that are compared or sorted. Earlier releases gave calls other collations, so their stored definitions

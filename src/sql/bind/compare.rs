@@ -2,11 +2,12 @@
 
 use super::{
     Binder,
-    anonymous_rows::{comparable, described, is_named_row, live_fields},
+    anonymous_rows::{described, is_named_row, live_fields},
     coerce::relabelled_column,
     collation::collated_sides,
     expression::operator_symbol,
     position::Start,
+    row_comparison::comparable,
     row_identity_texts::{checked_elements, checked_sides},
     scope::Scope,
     share::{Shared, repeat},
@@ -97,11 +98,11 @@ impl Binder<'_> {
     fn row_side(&self, row: Expr, common: DataType, comparison: Comparison) -> Result<Expr> {
         let (from, catalog) = (data_type(&row), self.context.catalog);
         if is_named_row(common) {
-            comparable(row, !matches!(symbol(comparison), "=" | "<>"), catalog)
+            Ok(row)
         } else if Order::of(from) == Order::Natural {
             live_fields(row, catalog)
         } else {
-            described(row, common, self.context)
+            described(comparable(row, !matches!(symbol(comparison), "=" | "<>"), catalog), common, self.context)
         }
     }
 
@@ -156,7 +157,7 @@ impl Binder<'_> {
             let found = self.equals_one((bound, span), items)?;
             return Ok(if negated { Expr::Not(Box::new(found)) } else { found });
         };
-        let operand = self.side((bound, span), operand_type)?;
+        let operand = comparable(self.side((bound, span), operand_type)?, false, self.context.catalog);
         let mut bound_list = Vec::with_capacity(items.len());
         for (item, place) in items {
             fiber::charge(RESOLVE_UNITS);

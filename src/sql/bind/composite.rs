@@ -10,7 +10,6 @@ use super::{
 };
 use crate::{
     base::{
-        ids::TableId,
         limits::ROW_FIELDS_MAX,
         sqlstate::SqlState,
         types::{DataType, RowField, TypeKind},
@@ -153,15 +152,7 @@ impl Binder<'_> {
         if !table.is_nullable {
             return row;
         }
-        let is_required = |(oid, number): (u32, u16)| {
-            let stored = self.context.catalog.table(TableId(oid));
-            let column = stored.and_then(|stored| stored.columns.get(usize::from(number).checked_sub(1)?));
-            column.is_some_and(|column| column.not_null)
-        };
-        // Without a NOT NULL column, a row of NULLs cannot be told from a missing one.
-        let required = table.columns.iter().find(|column| table.is_relation && column.origin.is_some_and(is_required));
-        let witness = required.map_or_else(|| Expr::Row(columns_of(table)), |column| column.expression.clone());
-        let is_present = Expr::Not(Box::new(Expr::IsNull { operand: Box::new(witness), negated: false }));
+        let is_present = super::presence::of(self.context, table);
         let data_type = row.data_type();
         Expr::Case { branches: vec![(is_present, row)], otherwise: None, data_type }
     }

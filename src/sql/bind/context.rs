@@ -15,7 +15,10 @@ use crate::{
         plan::statistics::Statistics,
     },
 };
-use std::cell::{Cell, RefCell};
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// How deeply defaults, constraints and inlined bodies may refer to each other.
 const DEFINITION_DEPTH_MAX: usize = 100;
@@ -91,6 +94,10 @@ pub struct BindState {
     pub(super) implied_nodes: Cell<usize>,
     /// The functions whose bodies are being inlined, the outermost first.
     pub(super) inlined: RefCell<Vec<u32>>,
+    /// The names of the tables that need a mark on their rows (`presence.rs`).
+    pub(super) marked_tables: RefCell<BTreeSet<String>>,
+    /// Only within [`BindState::with_domains`]: the domain of each scalar subquery, by the address of its tree.
+    pub(super) subquery_domains: RefCell<Option<BTreeMap<usize, Option<u32>>>>,
 }
 
 impl BindState {
@@ -118,6 +125,14 @@ impl BindState {
     /// Binds SQL that is only checked, compared or printed, and so needs no privileges.
     pub fn unevaluated<T>(&self, bind: impl FnOnce() -> Result<T>) -> Result<T> {
         self.with_needs(bind).map(|(bound, _)| bound)
+    }
+
+    /// Binds a query so that all its fields have their domains.
+    pub fn with_domains<T>(&self, bind: impl FnOnce() -> T) -> T {
+        let outer = self.subquery_domains.replace(Some(BTreeMap::new()));
+        let bound = bind();
+        self.subquery_domains.replace(outer);
+        bound
     }
 
     /// Binds a text with a new binder; 54001 if definitions refer to each other without end. The caller counts the nodes that it keeps.

@@ -74,7 +74,8 @@ pub(in crate::sql) fn copied_columns(rows: Logical, table: &Table, positions: &[
     let output =
         |position: &usize| column(scanned.partition_point(|it| it < position), table.columns[*position].data_type);
     let listed = positions.iter().map(|position| &table.columns[*position]);
-    let fields = listed.map(|it| Field { name: it.name.clone(), data_type: it.data_type, origin: None }).collect();
+    let fields =
+        listed.map(|it| Field { name: it.name.clone(), data_type: it.data_type, origin: None, domain: None }).collect();
     Query { plan: rows.projected(positions.iter().map(output).collect()), fields }
 }
 

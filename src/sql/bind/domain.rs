@@ -11,7 +11,7 @@ use crate::{
     base::{
         features::Feature,
         fiber,
-        types::{DataType, DeclaredType, TypeCatalog, TypeKind, user_array_oid, user_element_oid},
+        types::{DataType, DeclaredType, TypeKind, user_element_oid},
         value::Value,
     },
     catalog::{Domain, UserType},
@@ -66,33 +66,14 @@ impl<'a> Binder<'a> {
         // The deparser must find the literal itself.
         if is_untyped(element)
             && self.lookup.trace.is_none()
-            && let Some(oid) = self.written_domain(tree, scope).filter(|oid| *oid != user_element_oid(*oid))
+            && let Some(oid) =
+                super::written_domain::of_tree(self, tree, scope).filter(|oid| *oid != user_element_oid(*oid))
         {
             let to = DeclaredType { data_type: array.data_type().element(), domain: Some(user_element_oid(oid)) };
             let value = self.assign(element.clone(), "", to.data_type, Span::empty())?;
             *element = self.enforce_domains(value, to)?;
         }
         Ok(())
-    }
-
-    /// The domain, or array of a domain, of a cast, a table's column or an array of these. Bound expressions do not keep it.
-    fn written_domain(&self, tree: &ast::Expr, scope: Scope<'_>) -> Option<u32> {
-        let parts = match super::compare::unnested(tree) {
-            ast::Expr::Cast { kind: _, expr: _, data_type, format: _ } => {
-                return self.cast_type(data_type).ok()?.domain;
-            }
-            ast::Expr::Array(array) => {
-                let mut domains = array.elem.iter().map(|it| fiber::recurse(|| self.written_domain(it, scope)));
-                let first = domains.next()??;
-                return domains.all(|other| other == Some(first)).then_some(user_array_oid(first));
-            }
-            ast::Expr::Identifier(name) => std::slice::from_ref(name),
-            ast::Expr::CompoundIdentifier(parts) => parts.as_slice(),
-            _ => return None,
-        };
-        let names = Vec::from_iter(parts.iter().map(sql::names::fold));
-        let (oid, number) = self.find_column(&names, scope, Span::empty()).ok()?.origin?;
-        self.context.catalog.composite_fields(oid)?.get(usize::from(number).checked_sub(1)?)?.domain
     }
 
     /// The default of a domain, or of the domain that it is based on.

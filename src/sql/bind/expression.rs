@@ -275,7 +275,7 @@ impl Binder<'_> {
             arguments.push(self.argument(operand, to, tree)?);
         }
         pass_rules(self.context, symbol, &mut arguments);
-        Ok(Expr::Call { function: resolved.function, arguments, data_type: resolved.result })
+        Ok(super::row_comparison::call(symbol, resolved.function, arguments, resolved.result, self.context.catalog))
     }
 
     /// An argument in the type that resolution chose; its place is looked up only for an error.

@@ -7,7 +7,7 @@ use super::{
     lateral::dependent,
     relation::Name,
     row_identity::with_row_identity,
-    scope::{Namespace, ScopeColumn, plain},
+    scope::{Namespace, ScopeColumn, of_field, plain},
     size::{count_implied, too_complex},
     trace::UNNAMED_SUBQUERY,
     view::Stored,
@@ -43,7 +43,7 @@ impl Binder<'_> {
         let (mut left, _) = self.table_with_joins(first, base)?;
         for item in rest {
             let ((right, span), lateral) =
-                self.beside_left(&mut left.1, |binder| binder.table_with_joins(item, base))?;
+                self.beside_left(&mut left.1, base, |binder| binder.table_with_joins(item, base))?;
             let (plan, namespace) = self.cross(left, right, JoinKind::Inner, span)?;
             left = (dependent(self.source, &mut self.subplans, plan, lateral, span)?, namespace);
         }
@@ -58,7 +58,8 @@ impl Binder<'_> {
             if *global {
                 return Err(self.other_dialect("GLOBAL JOIN", relation.span()));
             }
-            let ((right, span), lateral) = self.beside_left(&mut left.1, |binder| binder.factor(relation, base))?;
+            let ((right, span), lateral) =
+                self.beside_left(&mut left.1, base, |binder| binder.factor(relation, base))?;
             let (plan, namespace) = self.join(left, right, join_operator, span)?;
             left = (dependent(self.source, &mut self.subplans, plan, lateral, span)?, namespace);
         }
@@ -106,10 +107,7 @@ impl Binder<'_> {
                         (format!("{UNNAMED_SUBQUERY} {}", self.relations), Span::empty())
                     }
                 };
-                let fields = bound.fields.iter().enumerate();
-                let columns = fields
-                    .map(|(position, field)| plain(&field.name, position, field.data_type, field.origin))
-                    .collect();
+                let columns = bound.fields.iter().enumerate().map(of_field).collect();
                 let columns =
                     self.renamed_columns(columns, &name, alias.map_or(&[], |it| it.columns.as_slice()), span)?;
                 ((bound.plan, Namespace::of_table(&name, None, columns)), span)
@@ -161,8 +159,7 @@ impl Binder<'_> {
 
     /// The plan of a subquery or WITH query, and its columns by the names that the alias gives them.
     pub(super) fn derived(&self, query: Query, alias: &Alias<'_>) -> Result<(Logical, Vec<ScopeColumn>)> {
-        let fields = query.fields.iter().enumerate();
-        let columns = fields.map(|(position, field)| plain(&field.name, position, field.data_type, field.origin));
+        let columns = query.fields.iter().enumerate().map(of_field);
         Ok((query.plan, self.aliased_columns(columns.collect(), alias)?))
     }
 
@@ -277,7 +274,7 @@ pub(super) fn scan(table: &Arc<Table>, with_key: bool) -> (Logical, Vec<ScopeCol
     let live = table.readable_columns().enumerate().filter(|(_, (_, column))| !column.dropped);
     let named = live.map(|(output, (position, column))| {
         let origin = u16::try_from(position + 1).ok().map(|number| (table.id.0, number));
-        plain(&column.name, output, column.data_type, origin)
+        ScopeColumn { domain: column.domain, ..plain(&column.name, output, column.data_type, origin) }
     });
     let named = named.collect();
     (Logical::Scan { table: table.clone(), columns, filter: Vec::new(), with_key }, named)

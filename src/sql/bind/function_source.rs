@@ -10,7 +10,7 @@ use super::{
     scope::{Clause, Namespace, Scope, ScopeColumn, plain},
     set_calls::{has_set_call, set_call},
     size::check_output_width,
-    table_function,
+    table_function, written_domain,
 };
 use crate::{
     base::{
@@ -148,10 +148,16 @@ impl Binder<'_> {
         let ordinality = ("ordinality".to_owned(), column(bound.len(), DataType::of(TypeKind::Int8)), None);
         outputs.extend(functions.has_ordinality.then_some(ordinality));
 
-        let named = outputs
-            .iter()
-            .enumerate()
-            .map(|(position, (name, value, origin))| plain(name, position, value.data_type(), *origin));
+        let domain = |value: &Expr| match value {
+            Expr::Column { position, .. } => {
+                written_domain::of_routine(self, &functions.calls.get(*position)?.tree.name)
+            }
+            field => written_domain::of_field(self, field),
+        };
+        let named = outputs.iter().enumerate().map(|(position, (name, value, origin))| ScopeColumn {
+            domain: written_domain::is_wanted(self).then(|| domain(value)).flatten(),
+            ..plain(name, position, value.data_type(), *origin)
+        });
         let columns = self.renamed_columns(named.collect(), &table, &renamed, span)?;
         let mut namespace = Namespace::of_table(&table, None, columns.clone());
         // The whole row of a scalar function is its value.

@@ -3,7 +3,7 @@
 use super::{
     Binder, Bound, Returning,
     assignment::{ColumnTarget, generated_always, is_default},
-    column_needs,
+    column_needs, constants,
     policies::restrict_change,
     refusal::{no_such_clause, reject_clauses},
     relation::located,
@@ -232,7 +232,11 @@ impl Binder<'_> {
             let at = targets.columns[place].clone()?;
             let stored = &target.table.columns[at.position];
             match at.is_part {
-                false => binder.assign(expr, &stored.name, stored.data_type, Span::empty()),
+                false => {
+                    let value = binder.assign(expr, &stored.name, stored.data_type, Span::empty())?;
+                    constants::collect(&value, &mut binder.constants);
+                    Ok(value)
+                }
                 true if data_type(&expr).kind != TypeKind::Unknown => Ok(expr),
                 true => {
                     untyped[place] = Some(expr);
@@ -246,7 +250,9 @@ impl Binder<'_> {
             let value = untyped[place].take().unwrap_or(column(place, data_type));
             self.put_value((target, targets), place, (value, Span::empty()), scope, &mut cells)?;
         }
-        Ok(plan.projected(self.take_row(target, &mut cells)?))
+        let row = self.take_row(target, &mut cells)?;
+        row.iter().for_each(|value| constants::collect(value, &mut self.constants));
+        Ok(plan.projected(row))
     }
 
     /// The rows of VALUES with one value for each live column. They may name what `namespace` has.
@@ -371,7 +377,7 @@ impl Binder<'_> {
         for output in outputs {
             let expression = self.settle(output.expression, output.span)?;
             let data_type = super::collation::field_type(&expression, output.drops_modifier);
-            fields.push(Field { name: output.name, data_type, origin: output.origin });
+            fields.push(Field { name: output.name, data_type, origin: output.origin, domain: output.domain });
             expressions.push(expression);
         }
         Ok(Some(Returning { expressions, fields }))
@@ -392,6 +398,7 @@ fn with_old_and_new(namespace: &Namespace) -> Namespace {
                 column.expression = Expr::Case { branches, otherwise: None, data_type };
             }
             let mut row = Namespace::of_table(name, None, columns);
+            row.set_presence(&Expr::Column { position: HAS_ROW, data_type: DataType::of(TypeKind::Bool) });
             row.shift(start);
             row.may_miss_rows();
             all.tables.append(&mut row.tables);

@@ -3,6 +3,7 @@
 use super::{
     Binder,
     from::Source,
+    presence::{marked, note_compared},
     scope::{Clause, Namespace, Scope, ScopeColumn, ScopeTable},
     size::count_implied,
 };
@@ -75,6 +76,8 @@ impl Binder<'_> {
             JoinOperator::CrossJoin(JoinConstraint::None) => return self.cross(left, right, JoinKind::Inner, span),
             _ => return Err(self.other_dialect("this kind of join", span)),
         };
+        let left = if matches!(kind, JoinKind::Right | JoinKind::Full) { marked(self.context, left) } else { left };
+        let right = if matches!(kind, JoinKind::Left | JoinKind::Full) { marked(self.context, right) } else { right };
         let alias = if let JoinConstraint::UsingAlias(_, alias) = constraint { Some(alias) } else { None };
         let shared = match constraint {
             JoinConstraint::On(condition) => return self.join_on(left, right, kind, condition, span),
@@ -116,7 +119,7 @@ impl Binder<'_> {
         if let Logical::Join { condition, .. } = &mut plan {
             *condition = conjuncts(bound);
         }
-        Ok((plan, namespace))
+        Ok(note_compared((plan, namespace)))
     }
 
     fn join_using(
@@ -152,7 +155,7 @@ impl Binder<'_> {
         fiber::charge(20 * namespace.columns.len());
         merged.extend(namespace.columns.into_iter().filter(|column| !seen.contains(&column.name)));
         namespace.columns = merged;
-        Ok((plan, namespace))
+        Ok(note_compared((plan, namespace)))
     }
 
     fn using_column(&self, name: &str, columns: &[ScopeColumn], side: &str, span: Span) -> Result<ScopeColumn> {
@@ -180,6 +183,8 @@ impl Binder<'_> {
         kind: JoinKind,
         span: Span,
     ) -> Result<ScopeColumn> {
+        let domain = left.domain.filter(|_| left.domain == right.domain);
+        let (left, right) = (ScopeColumn { domain, ..left }, ScopeColumn { domain, ..right });
         let types = [&left, &right].map(|side| side.expression.data_type());
         match kind {
             JoinKind::Inner | JoinKind::Left | JoinKind::Right if types[0].kind != types[1].kind => {

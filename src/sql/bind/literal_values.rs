@@ -87,7 +87,10 @@ impl LiteralReader {
                 (kind == data_type.kind).then_some(value)?
             });
         }
-        self.casts.iter().all(|cast| self.value_of(cast, &values).is_some()).then_some(values)
+        self.casts
+            .iter()
+            .all(|cast| is_short(cast, &values) || self.value_of(cast, &values).is_some())
+            .then_some(values)
     }
 
     fn value_of(&self, expr: &Expr, values: &[Value]) -> Option<Value> {
@@ -99,4 +102,11 @@ impl LiteralReader {
             _ => None,
         }
     }
+}
+
+/// Whether a cast gives a text a length that it has room in. That costs less than converting it.
+fn is_short(cast: &Expr, values: &[Value]) -> bool {
+    let Expr::Cast { operand, to, .. } = cast else { return false };
+    let Expr::Parameter { number, .. } = **operand else { return false };
+    to.length().zip(values.get(number).and_then(Value::as_text)).is_some_and(|(length, text)| text.len() <= length)
 }

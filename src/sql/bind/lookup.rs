@@ -93,6 +93,10 @@ impl Lookup {
         }
     }
 
+    pub fn is_recording(&self) -> bool {
+        matches!(self.mode, Mode::Recording(_))
+    }
+
     /// Whether the columns that the text reads are recorded or traced.
     pub fn follows_columns(&self) -> bool {
         matches!(self.mode, Mode::Recording(_) | Mode::Completing(..)) || self.trace.is_some()
@@ -199,7 +203,7 @@ impl<'a> Binder<'a> {
             return context.catalog.relation_by_oid(*recorded(&meanings.relations, schema, &name.name).first()?);
         }
         let found = context.catalog.resolve_relation(context.database, context.search_path, schema, &name.name)?;
-        if matches!(self.lookup.mode, Mode::Recording(_)) {
+        if self.lookup.is_recording() {
             self.lookup.record_name(|it| &mut it.relations, schema, &name.name, context.catalog.relation_oid(found)?);
         }
         Some(found)

@@ -103,7 +103,9 @@ impl Binder<'_> {
             source = source.projected(marked);
         }
         let (offset, kind) = (source.width(), if keeps_target { JoinKind::Full } else { JoinKind::Left });
-        let (mut plan, both) = self.cross((source, source_names.clone()), target.rows(), kind, span)?;
+        let (mut plan, mut both) = self.cross((source, source_names.clone()), target.rows(), kind, span)?;
+        // These names serve only where both sides have a row.
+        both.tables.iter_mut().for_each(|table| table.is_nullable = false);
         let bound = self.condition(on, "JOIN/ON", Scope { namespace: &both, clause: Clause::JoinCondition })?;
         let own = offset..plan.width() - 1;
         let reads_target = |expression: &Expr| columns_of(expression).iter().any(|position| own.contains(position));
@@ -222,6 +224,7 @@ impl Binder<'_> {
                 let row = rows.pop().filter(|_| rows.is_empty());
                 let row =
                     row.ok_or_else(|| no_such_clause(self.source, "MERGE", "several rows of VALUES", values.span()))?;
+                row.iter().for_each(|value| super::constants::collect(value, &mut self.constants));
                 (MergeAction::Insert, target.table.live_columns().map(|(position, _)| position).zip(row).collect())
             }
             _ => return Err(no_such_clause(self.source, "MERGE", "this action", span)),

@@ -18,6 +18,7 @@ mod arguments;
 pub(crate) mod assignment;
 mod call;
 mod call_collation;
+pub(super) mod citext;
 mod clauses;
 mod coerce;
 mod collation;
@@ -25,6 +26,7 @@ mod column_needs;
 mod compare;
 mod composite;
 mod conflict;
+pub mod constants;
 mod context;
 pub(super) mod copy;
 pub mod ddl;
@@ -72,12 +74,14 @@ mod policies;
 pub(crate) mod policy_sql;
 mod position;
 mod power;
+mod presence;
 mod query;
 mod refusal;
 mod relation;
 mod result_fields;
 pub(crate) mod routine;
 pub mod routine_sql;
+pub mod row_comparison;
 pub(crate) mod row_identity;
 mod row_identity_texts;
 pub(crate) mod rows;
@@ -110,6 +114,7 @@ pub(crate) mod window;
 mod with;
 pub(crate) mod write;
 pub mod write_rules;
+mod written_domain;
 
 use super::{
     actor::Need,
@@ -229,6 +234,7 @@ pub struct BoundStatement {
     pub dependencies: Vec<(TableId, u32)>,
     pub reads_sizes: bool,
     pub needs: Vec<Need>,
+    pub constants: Vec<Expr>,
 }
 
 /// Binds a statement. `parameter_types` are those that the client declared.
@@ -265,9 +271,10 @@ pub fn statement(
         true => row_identity::bind_either_way(context, bind),
         false => bind(Default::default()).0,
     };
-    let bound = bind_whole()?;
-    // A change of settings may be written after the call that it affects.
-    if forbids_early_calls.get() { bind_whole() } else { Ok(bound) }
+    let marked = || context.state.marked_tables.borrow().len();
+    let (marked_before, bound) = (marked(), bind_whole()?);
+    // A change of settings may be written after the call that it affects, and a whole-row reference follows its join.
+    if forbids_early_calls.get() || marked() > marked_before { bind_whole() } else { Ok(bound) }
 }
 
 /// The state of binding the queries and expressions in one text of a statement.
@@ -300,6 +307,8 @@ pub(in crate::sql) struct Binder<'a> {
     setting_changes: setting_changes::SettingChanges,
     /// Whether a function that gives the size of a table or database is called.
     reads_sizes: bool,
+    /// See [`constants::collect`].
+    constants: Vec<Expr>,
 }
 
 impl<'a> Binder<'a> {
@@ -324,6 +333,7 @@ impl<'a> Binder<'a> {
             volatile_calls: 0,
             setting_changes: setting_changes::SettingChanges::default(),
             reads_sizes: false,
+            constants: Vec::new(),
         }
     }
 
@@ -344,6 +354,9 @@ impl<'a> Binder<'a> {
             false => Default::default(),
         };
         gate::add_gates(bound.plan_mut(), &mut self.subplans, of_settings)?;
+        for plan in bound.plan_mut().into_iter().chain(self.subplans.iter_mut().map(|subplan| &mut subplan.plan)) {
+            row_comparison::in_operators(plan, self.context.catalog);
+        }
         let mut parameters = Vec::with_capacity(self.parameters.len());
         for (index, decided) in self.parameters.into_iter().enumerate() {
             let Some(data_type) = decided.filter(|data_type| data_type.kind != TypeKind::Unknown) else {
@@ -359,6 +372,7 @@ impl<'a> Binder<'a> {
             dependencies: self.dependencies,
             reads_sizes: self.reads_sizes,
             needs,
+            constants: self.constants,
         })
     }
 

@@ -2,7 +2,7 @@
 
 use super::{
     BindContext, Binder,
-    outdated_indexes::needs_rebuild,
+    outdated_indexes::{are_all_upgraded, needs_rebuild},
     stored::{Purpose, Row, bind_stored, store_expression},
 };
 use crate::{
@@ -108,7 +108,7 @@ pub fn index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr
 /// expressions may fail for the rows that must be changed before it can be rebuilt.
 pub fn written_index_values(table: &Table, context: &BindContext<'_>) -> Result<Vec<Expr>> {
     // An older node may still read an outdated index.
-    let are_all_upgraded = context.statistics.is_enabled(crate::base::features::Feature::CorrectedKeys);
+    let are_all_upgraded = are_all_upgraded(|feature| context.statistics.is_enabled(feature));
     values_of_indexes(table, context, |index| {
         let is_unread = index.state == IndexState::Stale || are_all_upgraded && needs_rebuild(context, table, index);
         !is_unread || index.unique || index.exclusion.is_some()

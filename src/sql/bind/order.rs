@@ -6,7 +6,7 @@ use super::{
     clauses::{RowLimit, Tail},
     collation::{collated, field_type, require_equality, require_ordering, sort_key, with_derived_collation},
     compare::unnested,
-    scope::{Clause, Namespace, Scope, plain},
+    scope::{Clause, Namespace, Scope, of_field},
     set_calls::has_set_call,
     setting_order::may_read_settings,
     size::check_output_width,
@@ -196,7 +196,7 @@ impl Binder<'_> {
     pub(super) fn arranged(&mut self, plan: Logical, outputs: Vec<Output>, arrangement: Arrangement) -> Result<Query> {
         let Arrangement { is_distinct, distinct_on, order, mut limit, offset, with_ties } = arrangement;
         let (mut projected, mut fields) = (Vec::with_capacity(outputs.len()), Vec::with_capacity(outputs.len()));
-        for Output { mut expression, name, origin, span, drops_modifier } in outputs {
+        for Output { mut expression, name, origin, domain, span, drops_modifier } in outputs {
             if is_distinct || !order.is_empty() || !distinct_on.is_empty() {
                 expression = self.settle(expression, span)?;
             }
@@ -204,7 +204,7 @@ impl Binder<'_> {
                 require_equality(self.source, expression.data_type(), span)?;
             }
             let expression = with_derived_collation(expression)?;
-            fields.push(Field { name, data_type: field_type(&expression, drops_modifier), origin });
+            fields.push(Field { name, data_type: field_type(&expression, drops_modifier), origin, domain });
             projected.push(expression);
         }
         let order = self.sort_keys(order, &mut projected, is_distinct)?;
@@ -295,13 +295,13 @@ impl Binder<'_> {
         if !tail.order_by.is_empty() {
             query = self.settle_query(query)?;
         }
-        let fields = query.fields.iter().enumerate();
-        let named = fields.map(|(position, field)| plain(&field.name, position, field.data_type, field.origin));
+        let named = query.fields.iter().enumerate().map(of_field);
         let namespace = Namespace { tables: Vec::new(), columns: named.collect() };
         let outputs = namespace.columns.iter().map(|column| Output {
             expression: column.expression.clone(),
             name: column.name.clone(),
             origin: column.origin,
+            domain: column.domain,
             span: Span::empty(),
             drops_modifier: false,
         });

@@ -10,6 +10,7 @@ use super::{
     call::{AGGREGATE_BASE, CallParts},
     collation::{collate_keys, collated_sides, derived_type},
     order::apply_byte_order,
+    row_comparison::comparable,
     scope::{Clause, Scope},
     set_calls::has_set_call,
 };
@@ -114,6 +115,10 @@ impl Binder<'_> {
                 parts.filter.map(|it| binder.condition(it, "FILTER", Scope { clause: Clause::Filter, ..scope }));
             let direct = binder.is_same_in_rows(direct, &keys).then_some(&direct[..]);
             let mut aggregate = collecting(name, direct, keys, filter.transpose()?);
+            if aggregate.function == AggregateFunction::ModeKey {
+                let compared = |key| comparable(key, false, binder.context.catalog);
+                aggregate.arguments = aggregate.arguments.into_iter().map(compared).collect();
+            }
             collate_keys(binder, &mut aggregate.order_by)?;
             Ok(aggregate)
         })?;

@@ -4,14 +4,15 @@
 //! (`coordinator/dml/pipeline/outdated.rs`), until the index is rebuilt (`coordinator/index_rebuilds`).
 
 use super::{
-    BindContext,
+    BindContext, citext,
     index_zones::{calls_routines, has_other_rules},
+    row_comparison::has_inexact_keys,
 };
 use crate::{
-    base::ids::ColumnId,
+    base::{features::Feature, ids::ColumnId},
     catalog::{
         Catalog, Index, StoredSql, Table,
-        index::{KEY_REVISION, MIXED_RELEASES, Outdated},
+        index::{KEY_REVISION, MIXED_RELEASES, Outdated, ZoneRules},
     },
     sql::parse::names_in,
 };
@@ -22,8 +23,32 @@ const DICTIONARIES: [&str; 7] = ["to_ts", "ts_", "json_to_ts", "jsonb_to_ts", "p
 const CASE_RULES: [&str; 9] =
     ["lower", "upper", "initcap", "casefold", "like", "ilike", "similar", "substring", "regexp_"];
 
+/// What revision 2 has corrected, besides the functions of `citext` and the comparison of rows.
+const OF_REVISION_2: [&str; 10] = [
+    "unaccent",
+    "jsonb_path_",
+    "json_exists",
+    "json_query",
+    "json_value",
+    "json_table",
+    "@?",
+    "casefold",
+    "_agg_strict",
+    "absent",
+];
+
 /// The `application_name` of automatic rebuilds. The names of their copies end with it.
 pub const REBUILDER: &str = "distdb_rebuild";
+
+/// The revision of the functions that all nodes have.
+pub fn common_revision(is_enabled: impl Fn(Feature) -> bool) -> u16 {
+    [Feature::CorrectedKeys, Feature::CorrectedResults].into_iter().take_while(|it| is_enabled(*it)).count() as u16
+}
+
+/// Whether that is the revision of this node.
+pub fn are_all_upgraded(is_enabled: impl Fn(Feature) -> bool) -> bool {
+    common_revision(is_enabled) == KEY_REVISION
+}
 
 /// Why an index is outdated, if it is. `are_zones_recorded` says whether the cluster has the feature `bound_definitions`.
 pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorded: bool) -> Option<Outdated> {
@@ -34,8 +59,13 @@ pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorde
         Some(rules) if rules.release == MIXED_RELEASES => Some(Outdated::MixedZones),
         _ if has_other_rules(catalog, index, are_zones_recorded) => Some(Outdated::OtherZones),
         Some(rules) if rules.revision >= KEY_REVISION => None,
-        _ => (calls_routines(index) || index.stored_sql().any(|sql| was_corrected(catalog, table, sql)))
-            .then_some(Outdated::Corrected),
+        Some(rules) if rules.revision == 1 => {
+            needs_revision_2(catalog, table, index, Some(rules)).then_some(Outdated::Corrected)
+        }
+        _ => (calls_routines(index)
+            || index.stored_sql().any(|sql| was_corrected(catalog, table, sql))
+            || needs_revision_2(catalog, table, index, None))
+        .then_some(Outdated::Corrected),
     }
 }
 
@@ -47,10 +77,34 @@ pub fn reason_in(context: &BindContext<'_>, table: &Table, index: &Index) -> Opt
 /// Whether an index is outdated, and only a rebuild can end that. Other DDL, such as dropping an extension, can end the suspicion
 /// that it uses a corrected built-in function.
 pub(super) fn needs_rebuild(context: &BindContext<'_>, table: &Table, index: &Index) -> bool {
-    reason_in(context, table, index).is_some_and(|reason| reason != Outdated::Corrected || calls_routines(index))
+    let has_old_calls = || calls_routines(index) && index.zone_rules.as_ref().is_none_or(|rules| rules.revision == 0);
+    reason_in(context, table, index).is_some_and(|reason| reason != Outdated::Corrected || has_old_calls())
 }
 
-/// Whether an expression may use a built-in function whose results have changed. A needless `true` costs one rebuild.
+/// Whether an index, or a routine that its build may have called, may use what revision 2 has corrected.
+fn needs_revision_2(catalog: &Catalog, table: &Table, index: &Index, rules: Option<&ZoneRules>) -> bool {
+    let routines = Vec::from_iter(rules.iter().flat_map(|it| &it.routines).filter_map(|oid| catalog.routine(*oid)));
+    let bodies = Vec::from_iter(routines.iter().map(|routine| routine.body.to_ascii_lowercase()));
+    let own = Vec::from_iter(index.stored_sql().map(|sql| sql.text().to_ascii_lowercase()));
+    // `@@` is also the operator of text search.
+    let matches_path = |text: &str| text.contains("@@") && (text.contains('$') || !text.contains("tsquery"));
+    let is_corrected = |text: &String| OF_REVISION_2.iter().any(|it| text.contains(it)) || matches_path(text);
+    // The index's own calls keep their meaning, but a body is bound anew.
+    let has_citext_name = |body: &String| citext::FUNCTIONS.iter().any(|(name, ..)| body.contains(name));
+    let has = |name: &str| catalog.schema(table.schema).is_some_and(|it| catalog.has_extension(it.database, name));
+    let has_dictionary = |text: &String| DICTIONARIES.iter().any(|it| text.contains(it));
+    let read =
+        index.stored_sql().flat_map(StoredSql::row_columns).filter_map(|id| table.columns.get(usize::from(id.0)));
+    let named = index.stored_sql().flat_map(|sql| &sql.meanings().types).filter_map(|it| catalog.type_of_oid(it.oid));
+    let passed = routines.iter().flat_map(|routine| &routine.parameters).map(|it| it.declared);
+    let mut types = read.map(|it| it.data_type).chain(named.chain(passed).map(|it| it.data_type));
+    own.iter().chain(&bodies).any(is_corrected)
+        || bodies.iter().any(has_citext_name) && has("citext")
+        || own.iter().chain(&bodies).any(has_dictionary) && has("unaccent")
+        || types.any(|it| has_inexact_keys(it, catalog))
+}
+
+/// Whether an expression may use a built-in function that revision 1 has corrected. A needless `true` costs one rebuild.
 fn was_corrected(catalog: &Catalog, table: &Table, sql: &StoredSql) -> bool {
     let Some(database) = catalog.schema(table.schema).map(|schema| schema.database) else { return false };
     let (text, names) = (sql.text(), names_in(sql.text()));

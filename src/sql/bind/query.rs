@@ -6,6 +6,7 @@ use super::{
     scope::{Clause, Namespace, Scope},
     select::Untyped,
     size::{check_depth, check_output_width},
+    written_domain,
 };
 use crate::{
     base::{
@@ -152,6 +153,7 @@ impl Binder<'_> {
             return Err(self.other_dialect("this form of VALUES", values.span()));
         };
         let mut columns: Vec<Vec<(Expr, Span)>> = Vec::new();
+        let mut domains: Vec<Option<u32>> = Vec::new();
         for row in crate::sql::parse::rows(self.source, trees) {
             let row = row?;
             let ast::Parens { opening_token, content, closing_token: _ } = &*row;
@@ -170,6 +172,10 @@ impl Binder<'_> {
             fiber::charge(200 * content.len());
             for (column, tree) in columns.iter_mut().zip(content) {
                 column.push((self.expression(tree, scope)?, tree.span()));
+            }
+            if written_domain::is_wanted(self) {
+                let own = content.iter().map(|tree| written_domain::of_tree(self, tree, scope)).enumerate();
+                domains = own.map(|(at, own)| own.filter(|_| domains.get(at).is_none_or(|it| *it == own))).collect();
             }
         }
         let (width, height) = (columns.len(), columns.first().map_or(0, Vec::len));
@@ -193,6 +199,7 @@ impl Binder<'_> {
             name: format!("column{}", position + 1),
             data_type,
             origin: None,
+            domain: domains.get(position).copied().flatten(),
         });
         let fields: Vec<Field> = fields.collect();
         let plan = match rows {

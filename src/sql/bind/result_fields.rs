@@ -36,7 +36,7 @@ impl Bound {
 }
 
 fn text_field(name: &str) -> Field {
-    Field { name: name.to_owned(), data_type: DataType::of(TypeKind::Text), origin: None }
+    Field { name: name.to_owned(), data_type: DataType::of(TypeKind::Text), origin: None, domain: None }
 }
 
 /// SHOW answers with rows.

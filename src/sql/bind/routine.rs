@@ -212,7 +212,12 @@ impl<'a> Binder<'a> {
         let data_type = call.data_type();
         let plan = Logical::Values { rows: vec![vec![call]], types: vec![data_type] };
         let outputs = data_type.shape().unwrap_or_default();
-        let fields = outputs.iter().map(|it| Field { name: it.name.clone(), data_type: it.data_type, origin: None });
+        let fields = outputs.iter().map(|it| Field {
+            name: it.name.clone(),
+            data_type: it.data_type,
+            origin: None,
+            domain: None,
+        });
         Ok(Query { plan, fields: fields.collect() })
     }
 

@@ -10,7 +10,11 @@ use crate::{
     },
     catalog::Table,
     error::{Error, Result},
-    sql::{expr::Expr, names, plan::expressions},
+    sql::{
+        expr::Expr,
+        names,
+        plan::{Field, expressions},
+    },
 };
 use sqlparser::{ast::Ident, tokenizer::Span};
 
@@ -21,6 +25,8 @@ pub struct ScopeColumn {
     /// What it is computed from: mostly a column of the input, COALESCE for a column that USING merged.
     pub expression: Expr,
     pub origin: Option<(u32, u16)>,
+    /// As [`Field::domain`].
+    pub domain: Option<u32>,
 }
 
 /// A table in FROM, by the name it has there.
@@ -40,6 +46,8 @@ pub struct ScopeTable {
     pub is_target: bool,
     /// An outer join may fill its columns with NULLs.
     pub is_nullable: bool,
+    /// A condition that is true only where it has a row, if one is known (`presence.rs`).
+    pub presence: Option<Expr>,
 }
 
 impl ScopeTable {
@@ -50,7 +58,7 @@ impl ScopeTable {
         }
         let value = Value::Oid(self.oid.filter(|_| name == "tableoid")?);
         let expression = Expr::Literal { value, data_type: DataType::of(TypeKind::Oid) };
-        Some(ScopeColumn { name: name.to_owned(), expression, origin: None })
+        Some(ScopeColumn { name: name.to_owned(), expression, origin: None, domain: None })
     }
 }
 
@@ -75,6 +83,7 @@ impl Namespace {
             is_relation: false,
             is_target: false,
             is_nullable: false,
+            presence: None,
         };
         Namespace { tables: vec![table], columns }
     }
@@ -120,11 +129,19 @@ impl Namespace {
         self.tables.iter_mut().for_each(|table| (table.oid, table.is_nullable) = (None, true));
     }
 
+    /// Sets [`ScopeTable::presence`] for all its tables.
+    pub fn set_presence(&mut self, condition: &Expr) {
+        self.tables.iter_mut().for_each(|table| table.presence = Some(condition.clone()));
+    }
+
     /// Moves all columns by a number of positions, to stand right of others.
     pub fn shift(&mut self, by: usize) {
         let of_tables = self.tables.iter_mut().flat_map(|table| table.columns.iter_mut().chain(&mut table.hidden));
         for column in of_tables.chain(&mut self.columns) {
             expressions::move_columns(&mut column.expression, &|position| position + by);
+        }
+        for condition in self.tables.iter_mut().filter_map(|table| table.presence.as_mut()) {
+            expressions::move_columns(condition, &|position| position + by);
         }
     }
 }
@@ -226,7 +243,7 @@ impl Binder<'_> {
         Ok(found)
     }
 
-    fn search_column(&self, names: &[String], scope: Scope<'_>, span: Span) -> Result<ScopeColumn> {
+    pub(super) fn search_column(&self, names: &[String], scope: Scope<'_>, span: Span) -> Result<ScopeColumn> {
         let namespace = scope.namespace;
         fiber::charge(100 + 5 * namespace.columns.len());
         match names {
@@ -366,5 +383,10 @@ pub(in crate::sql) fn nearest<'c>(
 
 /// A plain column at a position.
 pub(super) fn plain(name: &str, position: usize, data_type: DataType, origin: Option<(u32, u16)>) -> ScopeColumn {
-    ScopeColumn { name: name.to_owned(), expression: expressions::column(position, data_type), origin }
+    ScopeColumn { name: name.to_owned(), expression: expressions::column(position, data_type), origin, domain: None }
+}
+
+/// The column of a query's output at a position.
+pub(super) fn of_field((position, field): (usize, &Field)) -> ScopeColumn {
+    ScopeColumn { domain: field.domain, ..plain(&field.name, position, field.data_type, field.origin) }
 }

@@ -10,6 +10,7 @@ use super::{
     size::{check_output_width, count_implied},
     window::Windows,
     with::carried,
+    written_domain,
 };
 use crate::{
     base::{fiber, sqlstate::SqlState},
@@ -114,6 +115,7 @@ impl Binder<'_> {
                     let (row, span) = (self.expression(tree, scope)?, tree.span());
                     let fields = self.expand_row(row, span)?.into_iter();
                     outputs.extend(fields.map(|(name, expression)| Output {
+                        domain: written_domain::of_field(self, &expression),
                         expression,
                         name,
                         origin: None,
@@ -163,10 +165,10 @@ impl Binder<'_> {
             Some((depth, table.columns.clone()))
         });
         let (depth, columns) = around.ok_or(missing)?;
-        for ScopeColumn { name, expression, origin } in columns {
+        for ScopeColumn { name, expression, origin, domain } in columns {
             count_implied(self.context, expressions::size(&expression))?;
             let expression = self.capture(depth, expression, name.clone());
-            outputs.push(Output { expression, name, origin, span, drops_modifier: false });
+            outputs.push(Output { expression, name, origin, domain, span, drops_modifier: false });
         }
         Ok(())
     }
@@ -186,6 +188,7 @@ impl Binder<'_> {
                 expression: column.expression.clone(),
                 name: column.name.clone(),
                 origin: column.origin,
+                domain: column.domain,
                 span,
                 drops_modifier: false,
             });
@@ -202,7 +205,10 @@ impl Binder<'_> {
             _ => None,
         };
         let drops_modifier = expression.data_type().shown_modifier() != -1 && self.is_cast_to_bare_type(tree);
-        Ok(Output { expression, name, origin, span: tree.span(), drops_modifier })
+        let find =
+            || written_domain::of_tree(self, tree, scope).or_else(|| written_domain::of_field(self, &expression));
+        let domain = written_domain::is_wanted(self).then(find).flatten();
+        Ok(Output { expression, name, origin, domain, span: tree.span(), drops_modifier })
     }
 
     /// Whether a value, or one of those that it is chosen or built from, is cast to a type without a length or precision.

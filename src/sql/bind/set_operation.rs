@@ -227,6 +227,10 @@ impl Binder<'_> {
         let mut inputs = Vec::with_capacity(arms.len());
         for (number, Arm { operator, query, tree }) in arms.into_iter().enumerate() {
             fiber::charge(100 * (types.len() + 1));
+            fields
+                .iter_mut()
+                .zip(&query.fields)
+                .for_each(|(all, own)| all.domain = all.domain.filter(|_| all.domain == own.domain));
             let cast =
                 |binder: &mut Self, position: usize, expr| binder.in_common_type(expr, types[position], Span::empty());
             let plan = self.retype(query.plan, cast).map_err(|error| self.at(error, tree.span()))?;

@@ -48,6 +48,8 @@ pub(super) struct Around {
     namespace: Namespace,
     /// Of a level that is the left side of a join: its names, except while a LATERAL item is bound.
     lateral: Option<Namespace>,
+    /// The first level of the same FROM clause.
+    base: usize,
     /// Where in it the subquery stands.
     clause: Clause,
     /// Its aggregate calls, as `Binder::aggregates`.
@@ -87,6 +89,7 @@ impl Binder<'_> {
     pub(super) fn scalar_subquery(&mut self, query: &ast::Query, scope: Scope<'_>) -> Result<Expr> {
         let inner = self.inner_query(query, scope)?;
         let data_type = self.single_column(&inner.query, query)?;
+        super::written_domain::note_subquery(self, query, inner.query.fields.first().and_then(|it| it.domain));
         let value = self.subplan(inner, SubplanKind::Scalar, data_type);
         Ok(self.first_of_its_text(value, query))
     }
@@ -269,6 +272,7 @@ impl Binder<'_> {
         self.around.push(Around {
             namespace: scope.namespace.clone(),
             lateral: None,
+            base: self.around.len(),
             clause: scope.clause,
             aggregates: self.aggregates.take(),
             captured: Vec::new(),
@@ -304,6 +308,10 @@ impl Binder<'_> {
             let found = self.find_column(names, scope, span);
             self.around[depth].namespace = namespace;
             match found {
+                Ok(_) if self.is_ambiguous_beside(depth, names) => {
+                    let message = format!("column reference \"{}\" is ambiguous", names.join("."));
+                    return Err(self.error(SqlState::AMBIGUOUS_COLUMN, message, span));
+                }
                 Ok(found) => return Ok(Some(self.capture(depth, found.expression, names.join(".")))),
                 Err(error) if error.state() == SqlState::UNDEFINED_TABLE => {}
                 Err(error) if error.state() == SqlState::UNDEFINED_COLUMN && names.len() == 1 => {}
@@ -311,6 +319,12 @@ impl Binder<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Whether an item further left in the same FROM clause has the column too. Earlier releases have stored such queries.
+    fn is_ambiguous_beside(&self, depth: usize, names: &[String]) -> bool {
+        let mut beside = self.around[self.around[depth].base..depth].iter().flat_map(|it| &it.namespace.columns);
+        names.len() == 1 && self.lookup.replayed().is_none() && beside.any(|column| column.name == names[0])
     }
 
     /// The value that an expression of a query around has for the row for which the subquery is run.
@@ -331,11 +345,13 @@ impl Binder<'_> {
     pub(super) fn beside_left<T>(
         &mut self,
         left: &mut Namespace,
+        base: usize,
         bind: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<(T, Lateral)> {
         self.around.push(Around {
             namespace: Namespace::default(),
             lateral: Some(std::mem::take(left)),
+            base,
             clause: Clause::JoinCondition,
             aggregates: None,
             captured: Vec::new(),

@@ -1,10 +1,20 @@
 //! Functions of PostgreSQL that the registry does not list: those behind operators, and those of missing features.
 
-use super::{Binder, position::Start};
+use super::{Binder, collation::derive_from, position::Start};
 use crate::{
-    base::types::{DataType, TypeKind},
+    base::{
+        features::Feature,
+        types::{Collation, DataType, TypeKind},
+    },
+    catalog::{collation::numbered, defaults::Provider},
     error::{Error, Result},
-    sql::expr::{Expr, cast::is_implicit, operator},
+    sql::expr::{
+        Expr,
+        cast::is_implicit,
+        functions::{strings::case_rules, unicode::CASE_FOLD},
+        operator,
+        registry::find_internal,
+    },
 };
 use sqlparser::{ast, tokenizer::Span};
 
@@ -91,7 +101,7 @@ impl Binder<'_> {
         }
         if name == "casefold" && arguments.len() == 1 {
             self.context.statistics.require_recent_sql()?;
-            return self.call_bound("lower", arguments, span);
+            return self.call_bound("lower", arguments, span).and_then(|lower| case_folding(self, lower));
         }
         if crate::sql::parse::sql_json::is_plain_form(name) {
             return super::sql_json::plain_sql_json(self, name, arguments, span);
@@ -114,6 +124,28 @@ impl Binder<'_> {
             None => self.operator(symbol, vec![left, right], before).map_err(|_| error),
         }
     }
+}
+
+/// `casefold` from the same call of `lower`, which is what it means under a locale of the C library.
+fn case_folding(binder: &Binder<'_>, mut call: Expr) -> Result<Expr> {
+    let (context, Expr::Call { function, arguments, data_type }) = (binder.context, &mut call) else { return Ok(call) };
+    let is_built_in =
+        match derive_from(&*arguments)?.decided().unwrap_or_default().filter(|it| *it != Collation::DEFAULT) {
+            Some(collation) => numbered(context.catalog, collation)
+                .map_or(collation.provider() == Provider::Builtin.code(), |it| it.locale.provider == Provider::Builtin),
+            None => {
+                let locale = context.catalog.database_by_id(context.database).and_then(|it| it.locale.as_ref());
+                locale.is_some_and(|it| it.provider == Provider::Builtin)
+            }
+        };
+    let rules = case_rules(&Vec::from_iter(arguments.iter().map(Expr::data_type)), *data_type);
+    // During an upgrade, a stored definition means on this node what it means on the others.
+    let must_wait = binder.lookup.replayed().is_some() && !context.statistics.is_enabled(Feature::CorrectedResults);
+    if (rules.has_full_case() || is_built_in && rules.has_unicode_case()) && !must_wait {
+        context.statistics.require_feature(Feature::CorrectedResults)?;
+        *function = find_internal(CASE_FOLD)?;
+    }
+    Ok(call)
 }
 
 fn fits(name: &str, pattern: &str) -> bool {

@@ -79,7 +79,8 @@ impl Binder<'_> {
     pub(super) fn view_rows(&mut self, view: &View) -> Result<(Logical, Vec<ScopeColumn>)> {
         let Query { plan, fields } = self.within_view(view, |binder, query| binder.query(query))?;
         let columns = view.columns.iter().zip(&fields).enumerate().map(|(position, (column, field))| {
-            plain(&column.name, position, field.data_type, Some((view.oid, position as u16 + 1)))
+            let origin = Some((view.oid, position as u16 + 1));
+            ScopeColumn { domain: field.domain, ..plain(&column.name, position, field.data_type, origin) }
         });
         Ok((if view.security_barrier { plan.fenced() } else { plan }, columns.collect()))
     }

@@ -184,7 +184,7 @@ impl Binder<'_> {
                 let inherited = below.find(|(it, _)| it.expression.is_same(&expression)).and_then(|(_, it)| it.clone());
                 defaults.push(column.default.clone().or(inherited));
                 let origin = Some((view.oid, number));
-                columns.push(ScopeColumn { name: column.name.clone(), expression, origin });
+                columns.push(ScopeColumn { name: column.name.clone(), expression, origin, domain: None });
             }
             Ok(Level { columns, defaults, ..level })
         })

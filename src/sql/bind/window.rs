@@ -5,6 +5,7 @@ use super::{
     collation::{collate_keys, derived_type, require_equality},
     order::apply_byte_order,
     position::Start,
+    row_comparison::comparable,
     scope::{Clause, Namespace, Scope},
     select_state::{WINDOW_BASE, has_call_of, is_output_clause},
     set_calls::{has_set_call, misplaced_set_call},
@@ -185,6 +186,7 @@ impl Binder<'_> {
             let bound = self.expression(tree, scope)?;
             let expression = self.settle(bound, tree.start())?;
             require_equality(self.source, expression.data_type(), tree.start())?;
+            let expression = comparable(expression, false, self.context.catalog);
             definition.partition.push(SortKey { expression, descending: false, nulls_first: false });
         }
         for key in order_by {

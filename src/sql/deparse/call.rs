@@ -9,7 +9,7 @@ use crate::{
     base::types::{DataType, TypeKind},
     catalog::Routine,
     sql::{
-        bind::lookup::recorded,
+        bind::{citext, lookup::recorded},
         expr::{
             Expr,
             function::{self, Slot},
@@ -147,6 +147,7 @@ impl Printer<'_> {
             return self.sql_json(name, &items);
         }
         let (name, routine) = self.function_name(&call.name);
+        let name = self.citext_function(&call.name, bound).filter(|_| routine.is_none()).unwrap_or(name);
         let list = match &call.args {
             FunctionArguments::None => return name.to_ascii_uppercase(),
             FunctionArguments::Subquery(query) => return format!("{name}{}", self.subquery(query)),
@@ -170,6 +171,16 @@ impl Printer<'_> {
         text.extend(call.filter.iter().map(|filter| format!(" FILTER (WHERE {})", self.expression(filter, None).text)));
         text.extend(call.over.iter().map(|window| format!(" OVER {}", self.generic(window, 0))));
         text
+    }
+
+    /// The name of a function of the extension `citext`. Outside the search path it would mean the one for `text`.
+    fn citext_function(&self, written: &ast::ObjectName, bound: Option<&Expr>) -> Option<String> {
+        let Some(Expr::Call { arguments, .. }) = bound.filter(|_| self.meanings.has_citext_calls) else { return None };
+        let name = fold(written.0.last()?.as_ident()?);
+        let is_listed = citext::FUNCTIONS.iter().any(|(known, ..)| *known == name);
+        (is_listed && arguments.first()?.data_type().kind.is_citext()).then_some(())?;
+        let schema = self.names.catalog.extension_named(self.names.database, TypeKind::Citext.name())?.schema;
+        Some(self.names.qualified(schema, &name, self.names.is_searched(schema)))
     }
 
     /// The present name of a function, and the routine if the name meant exactly one.

@@ -16,6 +16,7 @@ use crate::{
         bind::{self, stored::store_query},
         names::quote,
         parse::{CreateFromQuery, Parsed},
+        plan::Field,
         syntax::{
             target::{Kind, Target},
             view::Refresh,
@@ -56,7 +57,8 @@ impl CatalogEdit for CreateFromQuery {
         let (stored, fields) = match self.is_materialized_view {
             true => store_query(&self.query.text, &edit.bind()).map(|(stored, fields)| (Some(stored), fields))?,
             false => {
-                let query = bind::statement(&self.query, &edit.bind(), &edit.parameters);
+                let context = edit.bind();
+                let query = context.state.with_domains(|| bind::statement(&self.query, &context, &edit.parameters));
                 (None, query.map_err(Error::without_position)?.bound.take_fields())
             }
         };
@@ -73,8 +75,20 @@ impl CatalogEdit for CreateFromQuery {
         }
         let columns = named_columns(&fields, &self.columns, "too many column names were specified")?;
         let names = edit.names();
-        let listed: Vec<String> =
-            columns.iter().map(|it| format!("{} {}", quote(&it.name), names.column_type(it.data_type))).collect();
+        let column_type = |field: &Field| {
+            let (own, domain) = (field.data_type, field.domain.filter(|_| !self.is_materialized_view));
+            let declared = domain.and_then(|oid| edit.catalog.type_of_oid(oid));
+            match declared.filter(|it| (it.data_type.kind, it.data_type.array) == (own.kind, own.array)) {
+                Some(declared) => {
+                    let collation = own.collation().filter(|it| Some(*it) != declared.data_type.collation());
+                    names.declared_type(declared) + &names.collate_clause(collation)
+                }
+                None => names.column_type(own),
+            }
+        };
+        let listed =
+            columns.iter().zip(&fields).map(|(it, field)| format!("{} {}", quote(&it.name), column_type(field)));
+        let listed = Vec::from_iter(listed);
         let (persistence, qualified) =
             (if self.is_unlogged { "UNLOGGED " } else { "" }, names.qualified(schema, name, false));
         let definition = format!("CREATE {persistence}TABLE {qualified} ({}) {}", listed.join(", "), self.options);

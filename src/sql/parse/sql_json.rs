@@ -258,9 +258,12 @@ pub(super) fn json_aggregate(dialect: &Postgres, parser: &mut Parser<'_>, name: 
         Some((_, Some(Expr::Cast { data_type, .. }))) => Some(data_type),
         _ => None,
     };
+    let is_binary = matches!(returning, Some(ast::DataType::JSONB));
     let function = match (name.value == "json_arrayagg", read.has("WITH UNIQUE KEYS"), read.has("ABSENT ON NULL")) {
         (true, ..) if read.has("NULL ON NULL") => "json_agg",
         (true, ..) | (false, false, false) => name.value.as_str(),
+        (false, false, true) if is_binary => "jsonb_object_agg_strict",
+        (false, true, true) if is_binary => "jsonb_object_agg_unique_strict",
         (false, false, true) => "json_object_agg_strict",
         (false, true, false) => "json_object_agg_unique",
         (false, true, true) => "json_object_agg_unique_strict",

@@ -18,7 +18,7 @@ use crate::{
         parse::{self, body},
         plan::Field,
         resolve::types,
-        settings,
+        settings::{self, EXTRA_ERRORS, EXTRA_WARNINGS, ExtraCheck, ExtraChecks},
         syntax::{
             routine::{AlterRoutine, CreateRoutine, RoutineOptions, SettingClause, WrittenParameter, WrittenType},
             variables::Resolution,
@@ -314,9 +314,9 @@ fn check_replacement(old: &Routine, new: &Routine) -> Result<()> {
 }
 
 /// Gives the oids of the tables and functions that a SQL body uses.
-fn check_body(edit: &Editor<'_>, routine: &Routine) -> Result<Vec<u32>> {
+fn check_body(edit: &mut Editor<'_>, routine: &Routine) -> Result<Vec<u32>> {
     if routine.language == RoutineLanguage::PlPgSql {
-        return body::program(routine).map(|_| Vec::new());
+        return check_shadowing(edit, &body::program(routine)?.shadowing).map(|()| Vec::new());
     }
     let statements = body::statements_with(routine, Resolution::Defining)?;
     let Some(types) = body::input_types(routine) else { return Ok(Vec::new()) };
@@ -333,6 +333,23 @@ fn check_body(edit: &Editor<'_>, routine: &Routine) -> Result<Vec<u32>> {
         last = Some(statement.bound.take_fields());
     }
     check_result(edit, routine, &last.unwrap_or_default()).map(|()| uses)
+}
+
+/// Reports variables that hide others, if `plpgsql.extra_errors` or `plpgsql.extra_warnings` asks for that.
+fn check_shadowing(edit: &mut Editor<'_>, names: &[String]) -> Result<()> {
+    let [fails, warns] = [EXTRA_ERRORS, EXTRA_WARNINGS].map(|setting| {
+        let checks = (edit.session().settings)(setting).and_then(|value| ExtraChecks::parse(&value));
+        checks.is_some_and(|checks| checks.has(ExtraCheck::ShadowedVariables))
+    });
+    for name in names.iter().filter(|_| fails || warns) {
+        let message = format!("variable \"{name}\" shadows a previously defined variable");
+        let found = Error::new(SqlState::DUPLICATE_ALIAS, message);
+        if fails {
+            return Err(found);
+        }
+        edit.effects.warnings.push(found);
+    }
+    Ok(())
 }
 
 /// Records what the names of a SQL-standard body mean, if all nodes can read that.

@@ -28,6 +28,8 @@ pub struct Program {
     pub block: Block,
     /// It has COMMIT, ROLLBACK or CALL.
     pub may_end_transaction: bool,
+    /// The declared names that hide another variable.
+    pub shadowing: Vec<String>,
 }
 
 /// A variable.

@@ -20,7 +20,7 @@ use crate::{
     catalog::{Catalog, Column, Object, Table, TypeDefinition, UserType},
     error::{Error, Result},
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 impl WrittenType {
     fn resolve(&self, edit: &Editor<'_>) -> Result<DeclaredType> {
@@ -54,7 +54,7 @@ fn create(
 /// Values are read, written and checked recursively.
 fn check_nesting(catalog: &Catalog, oid: u32) -> Result<()> {
     let is_too_deep = |oid: u32| catalog.type_of_oid(oid).is_some_and(|declared| catalog.is_too_deep(declared));
-    if containers(catalog, oid).into_iter().any(is_too_deep) {
+    if catalog.containers(oid).into_iter().any(is_too_deep) {
         return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "types are nested too deeply")
             .with_hint("Put the attributes into fewer composite types."));
     }
@@ -78,22 +78,10 @@ fn wrong_kind(name: &QualifiedName, kind: &str) -> Error {
     Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{name} is not {kind}"))
 }
 
-/// The type itself, and the types and tables that depend on it, directly or not.
-fn containers(catalog: &Catalog, oid: u32) -> BTreeSet<u32> {
-    let (mut found, mut open) = (BTreeSet::new(), vec![oid]);
-    while let Some(next) = open.pop() {
-        let can_contain = catalog.user_type(next).is_some() || catalog.table(TableId(next)).is_some();
-        if can_contain && found.insert(next) {
-            open.extend(catalog.users_of(next));
-        }
-    }
-    found
-}
-
 /// The columns of tables whose values are of a type, or contain values of it.
 fn stored_columns(catalog: &Catalog, oid: u32) -> Vec<(Arc<Table>, Column)> {
     let mut found = Vec::new();
-    for table in containers(catalog, oid).into_iter().filter_map(|it| catalog.table(TableId(it))) {
+    for table in catalog.containers(oid).into_iter().filter_map(|it| catalog.table(TableId(it))) {
         for (_, column) in table.live_columns() {
             if catalog.types_within(DeclaredType { data_type: column.data_type, domain: column.domain }).contains(&oid)
             {

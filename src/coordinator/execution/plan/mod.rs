@@ -408,7 +408,7 @@ impl Plan {
         let (catalog, newer) = (connection.catalog(), connection.newer());
         let prepare = |bind: &sql::BindContext| {
             let statement = sql::prepare(parsed, &sql::BindContext { fixes_clock, ..*bind }, types)?;
-            sql::routines::sequence::check_constants(&statement.body)?;
+            sql::bind::constants::check(&statement)?;
             let is_allowed = sql::access::check(&statement, &catalog, bind.scope()).is_ok();
             Ok((is_allowed, bind.state.is_private.get(), Arc::new(statement)))
         };

@@ -175,7 +175,7 @@ async fn run(session: &mut Session, command: Command) -> Result<ReplicationReply
     };
     let field = |(name, value): &(&str, Value)| {
         let kind = if matches!(value, Value::Int4(_)) { TypeKind::Int4 } else { TypeKind::Text };
-        Field { name: (*name).into(), data_type: DataType::of(kind), origin: None }
+        Field { name: (*name).into(), data_type: DataType::of(kind), origin: None, domain: None }
     };
     let fields: Rc<[Field]> = row.iter().map(field).collect();
     let mut batch = Batch::new(fields.iter().map(|field| field.data_type));

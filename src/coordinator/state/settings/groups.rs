@@ -1,6 +1,14 @@
 //! Groups of settings in the form in which statements use them.
 
-use crate::{base::modes::Quorum, env::Keepalive, sql::settings::duration_millis};
+use crate::{
+    base::{
+        datetime::{DateFormat, DateOrder, IntervalStyle, Zone},
+        modes::Quorum,
+        text::{ByteaOutput, Style},
+    },
+    env::Keepalive,
+    sql::settings::duration_millis,
+};
 use std::time::Duration;
 
 /// The `distdb.*` settings. `None` leaves the choice to the table.
@@ -71,4 +79,27 @@ pub struct MemoryLimits {
     pub work: usize,
     /// `temp_file_limit`: temporary files of a statement on one core.
     pub temporary: u64,
+}
+
+/// How values are read and written as text.
+pub(super) fn style<'s>(text: impl Fn(&str) -> &'s str) -> Style {
+    Style {
+        bytea: if text("bytea_output") == "escape" { ByteaOutput::Escaped } else { ByteaOutput::Hexadecimal },
+        extra_float_digits: text("extra_float_digits").parse().unwrap_or(1),
+        date_format: text("DateStyle").split(',').next().and_then(DateFormat::named).unwrap_or_default(),
+        date_order: match text("DateStyle").rsplit(' ').next() {
+            Some("DMY") => DateOrder::DayMonthYear,
+            Some("YMD") => DateOrder::YearMonthDay,
+            _ => DateOrder::MonthDayYear,
+        },
+        interval: match text("IntervalStyle") {
+            "postgres_verbose" => IntervalStyle::PostgresVerbose,
+            "sql_standard" => IntervalStyle::SqlStandard,
+            "iso_8601" => IntervalStyle::Iso8601,
+            _ => IntervalStyle::Postgres,
+        },
+        array_nulls: text("array_nulls") == "on",
+        zone: Zone::named(text("TimeZone")).unwrap_or_default(),
+        ..Style::default()
+    }
 }

@@ -13,18 +13,14 @@ pub use planner::PlannerSettings;
 pub use values::SettingValues;
 
 use crate::{
-    base::{
-        datetime::{DateFormat, DateOrder, IntervalStyle, Zone},
-        limits,
-        modes::Quorum,
-        session::SessionToken,
-        sqlstate::SqlState,
-        text::{ByteaOutput, Style},
-    },
+    base::{limits, modes::Quorum, session::SessionToken, sqlstate::SqlState, text::Style},
     error::{Error, Result},
     kv::Level,
     sql::{
-        settings::{DEFINITIONS, canonical, check_changeable, checked, definition, schema_names, size_kib, unknown},
+        settings::{
+            DEFINITIONS, EXTRA_ERRORS, EXTRA_WARNINGS, ExtraChecks, canonical, check_changeable, checked, definition,
+            schema_names, size_kib, unknown,
+        },
         syntax::utility::Isolation,
     },
 };
@@ -101,6 +97,7 @@ struct Derived {
     style: Style,
     consistency: Consistency,
     planner: Rc<PlannerSettings>,
+    extra_checks: [ExtraChecks; 2],
 }
 
 impl Settings {
@@ -213,6 +210,12 @@ impl Settings {
         }
         self.publish_token();
         Ok(())
+    }
+
+    /// The checks of PL/pgSQL that fail, and those that warn.
+    #[inline]
+    pub fn extra_checks(&self) -> [ExtraChecks; 2] {
+        self.derived.extra_checks
     }
 
     /// The session token.
@@ -378,6 +381,10 @@ impl Settings {
             session_authorization: session_authorization.into(),
             role: role.map(Into::into),
             limits: Limits::read(text),
+            extra_checks: [EXTRA_ERRORS, EXTRA_WARNINGS].map(|name| {
+                let chosen = self.entries.get(name).map(|entry| &entry.value).or_else(|| self.initial.get(name));
+                chosen.and_then(|value| ExtraChecks::parse(value)).unwrap_or_default()
+            }),
             memory: MemoryLimits {
                 work: bytes("work_mem").map_or(usize::MAX, |bytes| bytes as usize),
                 temporary: bytes("temp_file_limit").unwrap_or(u64::MAX),
@@ -388,7 +395,7 @@ impl Settings {
                 deferrable: text("default_transaction_deferrable") == "on",
             },
             search_path: schema_names(text("search_path")).into_iter().flatten().map(resolved).collect(),
-            style: self.chosen_style(),
+            style: groups::style(text),
             consistency: Consistency {
                 write_quorum: Quorum::parse(text("distdb.write_quorum")),
                 read_quorum: Quorum::parse(text("distdb.read_quorum")),
@@ -401,29 +408,6 @@ impl Settings {
             },
         };
         self.identity_version += u64::from(!is_same_identity);
-    }
-
-    fn chosen_style(&self) -> Style {
-        let text = |name: &str| self.value(name).unwrap_or_default();
-        Style {
-            bytea: if text("bytea_output") == "escape" { ByteaOutput::Escaped } else { ByteaOutput::Hexadecimal },
-            extra_float_digits: text("extra_float_digits").parse().unwrap_or(1),
-            date_format: text("DateStyle").split(',').next().and_then(DateFormat::named).unwrap_or_default(),
-            date_order: match text("DateStyle").rsplit(' ').next() {
-                Some("DMY") => DateOrder::DayMonthYear,
-                Some("YMD") => DateOrder::YearMonthDay,
-                _ => DateOrder::MonthDayYear,
-            },
-            interval: match text("IntervalStyle") {
-                "postgres_verbose" => IntervalStyle::PostgresVerbose,
-                "sql_standard" => IntervalStyle::SqlStandard,
-                "iso_8601" => IntervalStyle::Iso8601,
-                _ => IntervalStyle::Postgres,
-            },
-            array_nulls: text("array_nulls") == "on",
-            zone: Zone::named(text("TimeZone")).unwrap_or_default(),
-            ..Style::default()
-        }
     }
 
     /// Differs whenever a value does. It comes back with the modes, so what is derived from the settings outlasts transactions that

@@ -78,7 +78,9 @@ struct Distinct {
 
 impl State {
     pub fn new(aggregate: &Aggregate) -> Result<State> {
-        let types = || std::iter::once(GROUP_NUMBER).chain(aggregate.arguments.iter().map(Expr::data_type));
+        // A JSON aggregate also gets its value as `json`, in which equal values may differ.
+        let compared = || aggregate.arguments.iter().map(Expr::data_type).take_while(|it| it.kind != TypeKind::Json);
+        let types = || std::iter::once(GROUP_NUMBER).chain(compared());
         let is_sorted = !aggregate.order_by.is_empty() || aggregate.function == AggregateFunction::PercentileKeys;
         let distinct = || Distinct {
             types: types().collect(),

@@ -50,7 +50,7 @@ pub mod strings;
 pub mod subquery;
 pub(crate) mod text_search;
 pub mod transactions;
-pub(crate) mod unicode;
+pub mod unicode;
 pub(crate) mod user_types;
 pub(crate) mod uuids;
 pub(crate) mod word_similarity;

@@ -1,17 +1,21 @@
-//! Unicode normalisation and escapes, and `string_to_table`.
+//! Unicode normalisation, case folding and escapes, and `string_to_table`.
 
-use super::{Call, append, arrays, rows_of, text};
+use super::{Call, append, arrays, rows_of, strings::case_rules, text};
 use crate::{
     base::{sqlstate::SqlState, value::Value},
     error::{Error, Result},
     sql::expr::{
         kinds::{BOOL, TEXT},
-        registry::{Entry, Rows, scalar, set_of},
+        registry::{Entry, Rows, internal, scalar, set_of},
     },
 };
 use unicode_normalization::UnicodeNormalization;
 
+/// `casefold` where it is not `lower`. Needs the feature `corrected_results`.
+pub const CASE_FOLD: &str = "case_fold";
+
 pub(crate) const ENTRIES: &[Entry] = &[
+    internal(CASE_FOLD, |call, it| Ok(Value::text(case_rules(call.types, call.result).folded(text(it, 0)?)))),
     scalar("normalize", &[TEXT, TEXT], TEXT, |_, arguments| normalized(arguments).map(Value::text)).optional(1),
     scalar("is_normalized", &[TEXT, TEXT], BOOL, |_, it| Ok(Value::Bool(normalized(it)? == text(it, 0)?))).optional(1),
     scalar("unistr", &[TEXT], TEXT, unescape),

@@ -183,6 +183,7 @@ impl FakeSession {
             name: name.to_string(),
             data_type: DataType::of(kind),
             origin: None,
+            domain: None,
         };
         let kinds = |words: &[String]| -> Vec<TypeKind> { words.iter().map(|word| kind(word)).collect() };
         let (parameters, fields) = match words.first().map(String::as_str) {

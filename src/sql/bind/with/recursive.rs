@@ -30,7 +30,7 @@ use crate::{
             resolve::{common_type, is_unknown},
         },
         names,
-        plan::{Generator, JoinKind, SubplanRuns, coordinated::Nesting, logical::Logical},
+        plan::{Field, Generator, JoinKind, SubplanRuns, coordinated::Nesting, logical::Logical},
     },
 };
 use sqlparser::{
@@ -155,14 +155,16 @@ impl Binder<'_> {
         let settled = |data_type: DataType| {
             if is_unknown(data_type) { DataType::of(TypeKind::Text) } else { without_length(data_type) }
         };
-        let columns =
-            initial.fields.iter().enumerate().map(|(place, it)| plain(&it.name, place, settled(it.data_type), None));
+        let columns = initial.fields.iter().enumerate().map(|(place, it)| ScopeColumn {
+            domain: it.domain,
+            ..plain(&it.name, place, settled(it.data_type), None)
+        });
         let columns = self.aliased_columns(columns.collect(), alias)?;
         let clauses = self.search_and_cycle(clauses, &columns)?;
         let (slot, depth) = (new_slot(&mut self.subplans), self.around.len());
         self.with.unfinished[own] = Unfinished::Recursing(WorkTable { slot, columns, clauses, depth, is_read: false });
         // A level of its own makes the WITH queries inside that read the work table depend on it.
-        let (step, _) = self.beside_left(&mut Namespace::default(), |binder| binder.set_expression(tree))?;
+        let (step, _) = self.beside_left(&mut Namespace::default(), depth, |binder| binder.set_expression(tree))?;
         match std::mem::replace(&mut self.with.unfinished[own], Unfinished::Waiting) {
             Unfinished::Recursing(table) => Ok((table, step)),
             _ => Err(Error::internal("a recursive query has lost its work table")),
@@ -201,6 +203,8 @@ impl Binder<'_> {
                 require_equality(self.source, own, span)?;
             }
         }
+        let domain = |(first, next): (&Field, &Field)| first.domain.filter(|_| first.domain == next.domain);
+        let domains = Vec::from_iter(initial.fields.iter().zip(&step.fields).map(domain));
         let cast = |binder: &mut Self, position: usize, expr| binder.implicit(expr, types[position], span);
         let (first, next) = (self.retype(initial.plan, cast)?, self.retype(step.plan, cast)?);
         let (first, next) = table.clauses.computed(first, next)?;
@@ -208,7 +212,8 @@ impl Binder<'_> {
             table.columns.into_iter().map(|column| column.name).chain(table.clauses.added().into_iter().map(|it| it.0));
         let fields = names
             .zip(types)
-            .map(|(name, data_type)| crate::sql::plan::Field { name, data_type, origin: None })
+            .zip(domains.into_iter().chain(std::iter::repeat(None)))
+            .map(|((name, data_type), domain)| Field { name, data_type, origin: None, domain })
             .collect();
         let plan = first.nested(next, Nesting::Recursive { slot: table.slot, is_distinct });
         check_depth(&plan)?;

@@ -79,6 +79,7 @@ pub(in crate::sql::bind) fn carried(namespace: &Namespace) -> Result<impl Iterat
         expression: it.expression.clone(),
         name: it.name.clone(),
         origin: None,
+        domain: None,
         span: Span::empty(),
         drops_modifier: false,
     }))

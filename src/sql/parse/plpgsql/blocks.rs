@@ -106,6 +106,9 @@ impl Parser<'_> {
         if self.scope[outer..].iter().any(|(variable, _)| variable.name == name) {
             return Err(syntax(format!("duplicate declaration at or near \"{name}\"")));
         }
+        if self.scope[..outer].iter().any(|(variable, _)| variable.name == name) {
+            self.shadowing.push(name.clone());
+        }
         if self.peek(0) == "alias" && self.peek(1) == "for" {
             self.at += 2;
             let names = self.dotted_name()?;

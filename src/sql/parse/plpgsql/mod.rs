@@ -53,6 +53,7 @@ pub fn parse(text: &str, header: &Header<'_>) -> Result<Program> {
         at: 0,
         variables: Vec::new(),
         scope: Vec::new(),
+        shadowing: Vec::new(),
         enclosing: Vec::new(),
         conflict: Conflict::Error,
         statements: 0,
@@ -104,6 +105,7 @@ struct Parser<'t> {
     variables: Vec<Variable>,
     /// The names that are visible, innermost last, with their slots.
     scope: Vec<(VariableName, usize)>,
+    shadowing: Vec<String>,
     /// The labels of the blocks and loops around, and whether each is a loop.
     enclosing: Vec<(Option<String>, bool)>,
     conflict: Conflict,
@@ -140,7 +142,8 @@ impl Parser<'_> {
         }
         let may_end_transaction =
             self.tokens.iter().any(|token| matches!(&*token.value, "commit" | "rollback" | "call"));
-        Ok(Program { variables: std::mem::take(&mut self.variables), found, block, may_end_transaction })
+        let (variables, shadowing) = (std::mem::take(&mut self.variables), std::mem::take(&mut self.shadowing));
+        Ok(Program { variables, found, block, may_end_transaction, shadowing })
     }
 
     /// The keyword or symbol that is so many tokens ahead; empty for any other token.

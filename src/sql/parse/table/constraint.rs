@@ -126,7 +126,8 @@ fn key_columns(reader: &mut Reader<'_, '_>) -> Result<Vec<String>> {
         let name = reader.identifier()?;
         if reader.next_are(&["without", "overlaps"]) || name == "period" && !matches!(reader.peek(0), "," | ")") {
             return Err(Error::unsupported("a temporal key")
-                .with_hint("There are no range types. Check the rows in a trigger."));
+                .with_detail("There are no range types.")
+                .with_hint(super::exclusion::OVERLAP_HINT));
         }
         Ok(name)
     };

@@ -79,5 +79,9 @@ fn equality(reader: &mut Reader<'_, '_>) -> Result<()> {
     if reader.is_at_end() || !reader.peek(0).is_empty() {
         return reader.here();
     }
-    Err(Error::unsupported("EXCLUDE with an operator other than =").with_hint("Check the rows in a trigger."))
+    Err(Error::unsupported("EXCLUDE with an operator other than =").with_hint(OVERLAP_HINT))
 }
+
+/// A check alone would let two open transactions both pass.
+pub(super) const OVERLAP_HINT: &str = "Check the rows in a trigger, and write the table only at SERIALIZABLE. Or write it only at \
+    READ COMMITTED, and let the trigger lock the key with pg_advisory_xact_lock before it checks. No check is safe at REPEATABLE READ.";

@@ -32,9 +32,9 @@ pub const OBJECT: &str = "standard_json_object";
 
 const STRICT_ARRAY: AggregateKernel = AggregateKernel { step: add_present_element, finish: finish_array };
 const PLAIN_OBJECT: AggregateKernel = AggregateKernel { step: add_member, finish: finish_object };
-const STRICT: AggregateKernel = AggregateKernel { step: add_present_member, finish: finish_object };
+const STRICT: AggregateKernel = AggregateKernel { step: add_strict_member, finish: finish_strict };
 const UNIQUE: AggregateKernel = AggregateKernel { step: add_member, finish: finish_unique };
-const UNIQUE_STRICT: AggregateKernel = AggregateKernel { step: add_present_member, finish: finish_unique };
+const UNIQUE_STRICT: AggregateKernel = AggregateKernel { step: add_strict_member, finish: finish_unique_strict };
 
 pub(crate) const ENTRIES: &[Entry] = &[
     internal(IS_JSON, is_json),
@@ -94,42 +94,65 @@ fn constructed(call: &Call<'_>, arguments: &[Value], width: usize) -> Result<Val
         if width == 2 && entry[0].is_null() {
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key"));
         }
-        if !omits_nulls || !entry[width - 1].is_null() {
+        // As in PostgreSQL, an object of type `jsonb` also leaves out the nulls of JSON.
+        let is_json_null = || {
+            (width, call.result.kind) == (2, TypeKind::Jsonb)
+                && matches!(of[1].kind, TypeKind::Json | TypeKind::Jsonb)
+                && entry[1].as_text().is_some_and(ends_in_null)
+        };
+        if !omits_nulls || !entry[width - 1].is_null() && !is_json_null() {
             values.extend_from_slice(entry);
             types.extend_from_slice(of);
         }
     }
     let inner = Call { types: &types, result: DataType::of(TypeKind::Json), ..*call };
-    let built = [if width == 2 { build_object(&inner, &values)? } else { build_array(&inner, &values)? }];
     if is_unique {
-        require_unique(text(&built, 0)?, false)?;
+        // The keys of omitted members count too.
+        let all = [build_object(&Call { types: &call.types[2..], ..inner }, &arguments[2..])?];
+        require_unique(text(&all, 0)?, false)?;
     }
+    let built = [if width == 2 { build_object(&inner, &values)? } else { build_array(&inner, &values)? }];
     of_type(text(&built, 0)?, call.result)
+}
+
+/// Whether a JSON value, or that of a member, is null. No other value ends in these letters.
+fn ends_in_null(json: &str) -> bool {
+    json.trim_end().ends_with("null")
 }
 
 /// A group whose values are all NULL gives an empty array, not NULL. A NULL in the state stands for such rows.
 fn add_present_element(state: &mut Vec<Value>, arguments: &[Value]) -> Result<()> {
-    add_present(state, arguments, 0, add_element)
-}
-
-fn add_present_member(state: &mut Vec<Value>, arguments: &[Value]) -> Result<()> {
-    add_present(state, arguments, 1, add_member)
-}
-
-fn add_present(
-    state: &mut Vec<Value>,
-    arguments: &[Value],
-    place: usize,
-    add: fn(&mut Vec<Value>, &[Value]) -> Result<()>,
-) -> Result<()> {
-    if arguments[place].is_null() {
+    if arguments[0].is_null() {
         state.extend(state.is_empty().then_some(Value::Null));
         return Ok(());
     }
     if matches!(state[..], [Value::Null]) {
         state.clear();
     }
-    add(state, arguments)
+    add_element(state, arguments)
+}
+
+/// A member whose value is NULL stays in the state, since its key must be unique too. It is followed by a NULL.
+fn add_strict_member(state: &mut Vec<Value>, arguments: &[Value]) -> Result<()> {
+    add_member(state, arguments).map(|()| state.extend(arguments[1].is_null().then_some(Value::Null)))
+}
+
+fn finish_strict(state: &[Value], result: DataType) -> Result<Value> {
+    // An empty piece, so that a group without members gives an empty object.
+    let mut kept = Vec::from_iter(state.first().map(|_| Value::Null));
+    for (place, piece) in state.iter().enumerate() {
+        let Some(piece) = piece.as_text().filter(|_| !state.get(place + 1).is_some_and(Value::is_null)) else {
+            continue;
+        };
+        if result.kind != TypeKind::Jsonb || !ends_in_null(piece) {
+            kept.push(Value::text(if kept.len() == 1 { piece.trim_start_matches(", ") } else { piece }));
+        }
+    }
+    finish_object(&kept, result)
+}
+
+fn finish_unique_strict(state: &[Value], result: DataType) -> Result<Value> {
+    finish_unique(state, DataType::of(TypeKind::Json)).and_then(|_| finish_strict(state, result))
 }
 
 fn finish_unique(state: &[Value], result: DataType) -> Result<Value> {

@@ -22,11 +22,21 @@ pub(super) fn is_of_data(error: &Error) -> bool {
     error.state().as_str().starts_with("22") && error.state() != SqlState::INVALID_REGULAR_EXPRESSION
 }
 
-pub(super) fn run(path: &Path, root: &Json, variables: &Json, call: &Call<'_>) -> Result<Vec<Json>> {
-    let (bytes, objects) = (&Cell::new(0), &Cell::new(0));
-    let is_lax = path.is_lax;
-    Evaluator { root, variables, call, is_lax, ignores_structure: is_lax, current: root, last: 0, bytes, objects }
-        .items(&path.root)
+/// Adds the items of a path to `found`, where they stay after an error. With `is_test`, one item may stand for all.
+pub(super) fn run(
+    path: &Path,
+    (root, variables): (&Json, &Json),
+    call: &Call<'_>,
+    is_test: bool,
+    found: &mut Vec<Json>,
+) -> Result<()> {
+    let (bytes, objects, is_lax) = (&Cell::new(0), &Cell::new(0), path.is_lax);
+    let evaluator =
+        Evaluator { root, variables, call, is_lax, ignores_structure: is_lax, current: root, last: 0, bytes, objects };
+    if is_test {
+        return evaluator.exists(&path.root).map(|exists| found.extend(exists.then_some(Json::Null)));
+    }
+    evaluator.collect_into(&path.root, false, found)
 }
 
 /// Receives the items of a sequence one by one, so that parts of the document are not copied on the way.
@@ -61,6 +71,10 @@ impl Evaluator<'_> {
 
     fn collect(&self, node: &Node, unwraps: bool) -> Result<Vec<Json>> {
         let mut items = Vec::new();
+        self.collect_into(node, unwraps, &mut items).map(|()| items)
+    }
+
+    fn collect_into(&self, node: &Node, unwraps: bool, items: &mut Vec<Json>) -> Result<()> {
         self.each(node, &mut |item| {
             for item in if unwraps { self.unwrapped(item) } else { slice::from_ref(item) } {
                 self.bytes.set(self.bytes.get() + item.bytes());
@@ -70,8 +84,20 @@ impl Evaluator<'_> {
                 items.push(item.clone());
             }
             Ok(())
-        })?;
-        Ok(items)
+        })
+    }
+
+    /// Whether there is an item. In lax mode the first one ends the search, so later ones raise no error.
+    fn exists(&self, node: &Node) -> Result<bool> {
+        if let (Node::Sign { operand, .. }, true) = (node, self.is_lax) {
+            return Ok(self.operand(operand)?.iter().any(|item| matches!(item, Json::Number(_))));
+        }
+        let mut is_found = false;
+        let outcome = self.each(node, &mut |_| {
+            is_found = true;
+            if self.is_lax { Err(Error::new(SqlState::SUCCESSFUL_COMPLETION, "")) } else { Ok(()) }
+        });
+        if is_found && self.is_lax { Ok(true) } else { outcome.map(|()| is_found) }
     }
 
     fn unwrapped<'j>(&self, item: &'j Json) -> &'j [Json] {
@@ -203,7 +229,7 @@ impl Evaluator<'_> {
             }
             Predicate::Not(operand) => Ok(self.truth(operand)?.map(|truth| !truth)),
             Predicate::IsUnknown(operand) => Ok(Some(self.truth(operand)?.is_none())),
-            Predicate::Exists(operand) => Ok(Some(!self.items(operand)?.is_empty())),
+            Predicate::Exists(operand) => self.exists(operand).map(Some),
             Predicate::Compare(operator, left, right) => {
                 self.any_pair(left, &self.operand(right)?, |left, right| Ok(compare(*operator, left, right)))
             }

@@ -43,35 +43,37 @@ fn is_silent(arguments: &[Value]) -> bool {
     matches!(arguments.get(3), Some(Value::Bool(true)))
 }
 
-/// The items that the path selects; `None` after an error that is suppressed.
-fn items(call: &Call<'_>, arguments: &[Value], is_silent: bool) -> Result<Option<Vec<Json>>> {
+/// The items that the path selects, and whether a suppressed error has ended them. `is_test` asks only whether there is one.
+fn items(call: &Call<'_>, arguments: &[Value], is_silent: bool, is_test: bool) -> Result<(Vec<Json>, bool)> {
     let path = parse::parse(text(arguments, 1)?)?;
     let document = projection::parse_for(&path, text(arguments, 0)?)?;
     let variables = if arguments.len() > 2 { parsed(arguments, 2)? } else { Json::Object(Vec::new()) };
     if !matches!(variables, Json::Object(_)) {
         return Err(invalid("\"vars\" argument is not an object"));
     }
-    match evaluate::run(&path, &document, &variables, call) {
-        Err(error) if is_silent && evaluate::is_of_data(&error) => Ok(None),
-        found => found.map(Some),
+    let mut found = Vec::new();
+    match evaluate::run(&path, (&document, &variables), call, is_test, &mut found) {
+        Err(error) if !is_silent || !evaluate::is_of_data(&error) => Err(error),
+        outcome => Ok((found, outcome.is_err())),
     }
 }
 
 fn exists(call: &Call<'_>, arguments: &[Value], is_silent: bool) -> Result<Value> {
-    Ok(items(call, arguments, is_silent)?.map_or(Value::Null, |found| Value::Bool(!found.is_empty())))
+    let (found, has_failed) = items(call, arguments, is_silent, true)?;
+    Ok(if has_failed { Value::Null } else { Value::Bool(!found.is_empty()) })
 }
 
 fn matches(call: &Call<'_>, arguments: &[Value], is_silent: bool) -> Result<Value> {
-    match items(call, arguments, is_silent)?.as_deref() {
-        Some([Json::Bool(truth)]) => Ok(Value::Bool(*truth)),
-        Some([Json::Null]) => Ok(Value::Null),
+    match items(call, arguments, is_silent, false)?.0.as_slice() {
+        [Json::Bool(truth)] => Ok(Value::Bool(*truth)),
+        [Json::Null] => Ok(Value::Null),
         _ if is_silent => Ok(Value::Null),
         _ => Err(Error::new(SqlState::SINGLETON_SQL_JSON_ITEM_REQUIRED, "single boolean result is expected")),
     }
 }
 
 fn found(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Json>> {
-    Ok(items(call, arguments, is_silent(arguments))?.unwrap_or_default())
+    Ok(items(call, arguments, is_silent(arguments), false)?.0)
 }
 
 fn query_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {

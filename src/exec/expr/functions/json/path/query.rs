@@ -40,7 +40,9 @@ fn query(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if document.is_null() || path.is_null() {
         return Ok(Value::Null);
     }
-    match items(call, &arguments[..3], false).and_then(|found| result(call, found.unwrap_or_default(), options)) {
+    match items(call, &arguments[..3], false, options.contains(EXISTS))
+        .and_then(|(found, _)| result(call, found, options))
+    {
         Ok(Some(value)) => Ok(value),
         Ok(None) if options.contains(FAILS_ON_EMPTY) => {
             Err(Error::new(SqlState::NO_SQL_JSON_ITEM, "no SQL/JSON item found for specified path"))
