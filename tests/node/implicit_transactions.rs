@@ -40,6 +40,17 @@ fn run_without_sync(socket: &mut TcpStream, messages: Vec<u8>) {
     }
 }
 
+/// A client that does not know its statement to be a COPY sends a Sync before the data, which ends nothing.
+fn check_copy(node: &Node) {
+    let socket = &mut connect(node);
+    query(socket, "CREATE TABLE copied (id INT PRIMARY KEY)");
+    let copy = || [statement("COPY copied FROM STDIN"), sync(), message(b'd', b"1\n"), message(b'c', b"")].concat();
+    assert_eq!(ask(socket, &[copy(), statement("SELECT 1 / (random() * 0)::int"), sync()], 1), "(COPY 1) 22012");
+    assert_eq!(query(socket, "SELECT count(*) FROM copied"), "0");
+    assert_eq!(ask(socket, &[copy(), sync()], 1), "(COPY 1)");
+    assert_eq!(query(&mut connect(node), "TABLE copied"), "1");
+}
+
 /// Each change, a query that shows it, and that query's answer.
 const PENDING_WORK: [(&str, &str, &str); 15] = [
     ("CREATE VIEW v AS SELECT 1", "TABLE v", "1"),
@@ -279,6 +290,7 @@ fn an_implicit_transaction_commits_all_its_work_on_one_node() {
     check_commits_of_functions(&node);
     check_block_statements(&node);
     check_early_commits(&node);
+    check_copy(&node);
 }
 
 #[test]
@@ -289,6 +301,7 @@ fn an_implicit_transaction_commits_all_its_work_in_a_cluster() {
     check_commits_of_functions(&nodes[0]);
     check_block_statements(&nodes[0]);
     check_early_commits(&nodes[0]);
+    check_copy(&nodes[0]);
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::{
             run_change, run_claim, run_statement,
         },
         execution::{
-            admission::{Admitted, Clock},
+            admission::{Admitted, Clock, admit},
             nested::{ALL_ROWS, domains::check_parameters, run_call, run_query},
             query::{explain::run_explain, gather::Query, kept::Kept, subplans::statement_context},
         },
@@ -88,6 +88,14 @@ pub(super) async fn start(session: &mut Session, prepared: Rc<Prepared>, mut val
         ControlFlow::Break(started) => return Ok(started),
         ControlFlow::Continue(statement) => statement,
     };
+    if matches!(&statement.body, Body::Utility(Utility::Copy(copy)) if copy.from)
+        && session.running_portal.is_some()
+        // The protocol ignores a Sync during the COPY, so only one behind its data ends the batch.
+        && std::mem::take(&mut session.last_in_batch)
+    {
+        let entry = session.entry(Clock::Inherited);
+        statement = boxed(admit(&mut session.execution(), prepared.plan(), &values, entry)).await?;
+    }
     if holds_tables(&statement, &session.connection) {
         let entry = session.entry(Clock::AsNeeded);
         statement = boxed(hold_tables(&mut session.execution(), prepared.plan(), &values, entry)).await?;
