@@ -109,7 +109,7 @@ pub const LAYERS: &[(&str, &[&[&str]])] = &[
             &["syntax"],
             &["parse"],
             &["expr", "plan"],
-            &["execute", "optimize", "point", "spans", "routing"],
+            &["execute", "optimize", "point", "spans", "routing", "policy_reads"],
             &["statement", "program", "define", "utility", "copy"],
             &["builtin"],
             &["resolve"],

@@ -16,6 +16,7 @@ pub mod keys;
 pub mod own_rows;
 pub mod parse;
 pub mod plan;
+pub mod policy_reads;
 mod prelude;
 mod prepare;
 pub mod program;

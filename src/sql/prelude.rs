@@ -2,10 +2,10 @@
 //! for them or for a BEFORE STATEMENT trigger.
 
 use super::{
-    bind::{lazy_subquery::subplan_of, write::BoundWrite},
+    bind::write::BoundWrite,
     plan::{
         Node, Subplan, SubplanRuns,
-        expressions::{RoutineCalls, walk},
+        expressions::{RoutineCalls, subplan_of, walk},
         logical::Logical,
         write::{Change, Needs, PolicyChecks, PreludeStep, RowProgram},
     },

@@ -3,7 +3,7 @@
 use super::{
     access::Need,
     bind::{self, BindContext, Bound, BoundStatement, planning::WithCatalog, write::BoundWrite},
-    expr::Expr,
+    expr::{Expr, context::Draws},
     optimize::{
         self,
         parameters::{self, Sensitivity},
@@ -20,9 +20,10 @@ use super::{
         statistics::Statistics,
         write::WritePlan,
     },
+    policy_reads::PolicyReads,
     prelude,
     program::Program,
-    statement::Writes,
+    statement::{Writes, locked_tables},
     utility::{Copy, CopySource, Utility},
 };
 use crate::{
@@ -53,6 +54,13 @@ pub fn prepare_with_own_rows(
     parsed.with_stack(|| {
         own.map_or(Ok(()), |own| own_rows::add_to(&mut bound, &mut subplans, own))?;
         let known = &WithCatalog::new(bind);
+        let draws = bind::draws::decide(&mut bound, &subplans, bind)?;
+        let root = bound.plan_mut().map(|plan| &*plan);
+        let is_secured =
+            |(table, _): &(_, u32)| bind.catalog.table(*table).is_some_and(|it| it.row_security.is_enabled);
+        let policy_reads = dependencies.iter().any(is_secured).then(|| PolicyReads::of(root, &subplans)).flatten();
+        let plans = root.into_iter().chain(subplans.iter().map(|subplan| &subplan.plan));
+        let locked = if needs.iter().any(Need::is_update) { locked_tables(plans) } else { Vec::new() };
         let (given, mut has_switches) = (bind.state.given.borrow(), false);
         let plans = bound.input_mut().into_iter().chain(subplans.iter_mut().map(|subplan| &mut subplan.plan));
         for plan in plans.filter(|_| !parameters.is_empty()) {
@@ -77,6 +85,10 @@ pub fn prepare_with_own_rows(
         if matches!(parsed.tree(), Tree::Routine(_)) {
             statement.writes = Writes::Any;
         }
+        if let Body::Utility(Utility::Copy(Copy { source: CopySource::Query(query), .. })) = &mut statement.body {
+            query.locked_tables.clone_from(&locked);
+        }
+        (statement.draws, statement.policy_reads, statement.locked_tables) = (draws, policy_reads, locked);
         // DDL plans its queries when it runs.
         if bind.state.has_open_time.get() && !matches!(statement.body, Body::Define(_)) {
             statement.sensitivity = Some(Arc::new(Sensitivity::required()));
@@ -157,6 +169,9 @@ impl Whole<'_> {
             dependencies,
             reads_sizes,
             multi_use,
+            draws: Draws::None,
+            policy_reads: None,
+            locked_tables: Vec::new(),
             subplans,
             estimate,
             needs,

@@ -2,14 +2,19 @@
 
 use super::{
     actor::Need,
+    expr::{context::Draws, functions::locks::locked_table},
     plan::{
-        ChangeFound, Delete, Field, Insert, Node, PointRead, Subplan, Update, estimate::Estimate, write::WritePlan,
+        ChangeFound, Delete, Field, Insert, Node, PointRead, Subplan, Update,
+        estimate::Estimate,
+        logical::Logical,
+        write::{ChangeSource, WritePlan},
     },
+    policy_reads::PolicyReads,
     utility::Utility,
 };
 use crate::{
-    base::types::DataType,
-    catalog::{Object, Privileges},
+    base::{ids::TableId, types::DataType},
+    catalog::{Object, Privileges, trigger::TriggerTiming},
 };
 use std::sync::Arc;
 
@@ -22,11 +27,16 @@ pub struct Statement {
     /// Columns of the rows it returns; empty for none.
     pub fields: Vec<Field>,
     /// Tables it was planned with (id and descriptor version): when one changed, it is planned again.
-    pub dependencies: Vec<(crate::base::ids::TableId, u32)>,
+    pub dependencies: Vec<(TableId, u32)>,
     /// Whether it asks for the size of a table or database, which must be estimated before it runs.
     pub reads_sizes: bool,
     pub multi_use: MultiUse,
     pub writes: Writes,
+    pub draws: Draws,
+    /// Set if its row policies may read settings.
+    pub policy_reads: Option<Arc<PolicyReads>>,
+    /// The tables that its locking clauses name, even if the plan has no use for them.
+    pub locked_tables: Vec<TableId>,
     /// Subqueries in expressions. Those that are run once are run before the statement, in this order; their values are
     /// `Context::subplans`, and later ones may use earlier ones.
     pub subplans: Arc<[Subplan]>,
@@ -49,10 +59,36 @@ impl Statement {
         self.sensitivity.as_ref().is_some_and(|sensitivity| sensitivity.is_due())
     }
 
+    /// Whether its routines, triggers or WITH queries may change a row before it comes to lock that row.
+    #[inline]
+    pub fn may_lock_own_changes(&self) -> bool {
+        let writes_between_rows = |write: &WritePlan| {
+            let inserts = write.change.iter().filter(|change| matches!(change.source, ChangeSource::Insert));
+            let mut triggers = inserts.flat_map(|change| &change.rules.triggers);
+            write.prelude.iter().any(|step| step.change.is_some())
+                || triggers.any(|(trigger, _)| trigger.timing != TriggerTiming::After)
+        };
+        !self.locked_tables.is_empty()
+            && (self.writes == Writes::Any || matches!(&self.body, Body::Write(write) if writes_between_rows(write)))
+    }
+
     /// Whether it reads as of a time that only a plan for one run has.
     pub fn has_open_time(&self) -> bool {
         self.sensitivity.as_ref().is_some_and(|sensitivity| sensitivity.is_required())
     }
+}
+
+/// See [`Statement::locked_tables`].
+pub(super) fn locked_tables<'p>(plans: impl Iterator<Item = &'p Logical>) -> Vec<TableId> {
+    let mut tables = Vec::new();
+    for (operator, _) in plans.flat_map(Logical::operators) {
+        if let Logical::Filter { predicate, .. } = operator {
+            tables.extend(predicate.iter().filter_map(locked_table));
+        }
+    }
+    tables.sort_unstable();
+    tables.dedup();
+    tables
 }
 
 /// Whether a statement reads or writes the rows of multi-leader tables.

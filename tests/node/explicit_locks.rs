@@ -121,6 +121,36 @@ fn table_locks(mut pair: Pair<'_>) {
         run(&mut pair.one, "COMMIT");
         waiting.join().unwrap().unwrap();
     }
+    locks_without_rows(pair);
+}
+
+/// A locking clause holds its table in ROW SHARE mode, also if it finds no row.
+fn locks_without_rows(mut pair: Pair<'_>) {
+    run(&mut pair.one, "CREATE TABLE IF NOT EXISTS found (k int); DELETE FROM t WHERE k = 50");
+    for query in [
+        "SELECT k FROM t WHERE k = 50 FOR UPDATE",
+        "SELECT k FROM t WHERE k > 49 FOR KEY SHARE SKIP LOCKED",
+        "SELECT count(*) FROM (SELECT FROM t WHERE k = 50 FOR SHARE) s",
+        "SELECT k FROM t WHERE false FOR NO KEY UPDATE",
+        "DECLARE c CURSOR FOR SELECT k FROM t WHERE k = 50 FOR UPDATE",
+        "INSERT INTO found SELECT k FROM t WHERE k = 50 FOR UPDATE",
+        "DO $$DECLARE r record; BEGIN FOR r IN SELECT k FROM t WHERE k = 50 FOR UPDATE SKIP LOCKED LOOP END LOOP; END$$",
+    ] {
+        assert!(pair.conflicts(query, "LOCK t IN EXCLUSIVE MODE NOWAIT"), "{query}");
+        assert!(!pair.conflicts(query, "LOCK t IN SHARE ROW EXCLUSIVE MODE NOWAIT"), "{query}");
+    }
+    for waiting in [
+        "SET default_transaction_isolation = 'read committed'; COMMIT; \
+         DO $$BEGIN PERFORM FROM t WHERE k = 50 FOR UPDATE; ASSERT found; END$$",
+        "BEGIN ISOLATION LEVEL READ COMMITTED; \
+         SELECT 1 / count(*) FROM (SELECT FROM t WHERE k = 50 FOR SHARE) s; COMMIT",
+    ] {
+        run(&mut pair.one, "DELETE FROM t WHERE k = 50");
+        run(&mut pair.one, "BEGIN; LOCK t IN EXCLUSIVE MODE");
+        let waiting = pair.blocked(waiting);
+        run(&mut pair.one, "INSERT INTO t VALUES (50, 0); COMMIT");
+        waiting.join().unwrap().unwrap();
+    }
 }
 
 fn advisory_locks(mut pair: Pair<'_>) {

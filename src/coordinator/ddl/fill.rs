@@ -29,9 +29,9 @@ use crate::{
     error::{Error, Result},
     kv::Loader,
     sql::{
-        bind::new_values::index_values,
+        bind::{draws::SequenceUses, new_values::index_values},
         copy::{BatchEncoder, Made},
-        expr::{self, Context, Expr},
+        expr::{self, Context, Expr, context::Draws},
         modify::Layout,
         plan::{
             Gather, Node, Scan, SortKey, Targets,
@@ -52,6 +52,8 @@ pub struct RowMaker {
     sources: Vec<std::result::Result<usize, DataType>>,
     /// New values by stored position, over the old row.
     assignments: Vec<(usize, Expr)>,
+    /// A change of settings, or a value that is drawn, holds for the calls of its own row.
+    takes_single_rows: bool,
     index_values: Vec<Expr>,
     context: Arc<Context>,
     /// The table's owner. It chose the index expressions, so they must not get the privileges of an administrator who rebuilds an index.
@@ -75,7 +77,12 @@ impl RowMaker {
         let index_values = bound(execution, |bind| index_values(into, bind)).await;
         restriction.leave(execution.connection);
         let index_values = index_values?;
-        Ok(RowMaker { sources, assignments, index_values, context: execution.context(Vec::new()), owner })
+        let (mut uses, values) = (SequenceUses::default(), || assignments.iter().map(|(_, value)| value));
+        uses.add(values());
+        let takes_single_rows = RoutineCalls::of(values()) == RoutineCalls::Volatile
+            || bound(execution, |bind| Ok(uses.draws(bind))).await? == Draws::Singly;
+        let context = execution.context(Vec::new());
+        Ok(RowMaker { sources, assignments, takes_single_rows, index_values, context, owner })
     }
 
     /// Whether it evaluates any expression.
@@ -95,7 +102,7 @@ impl RowMaker {
         }
     }
 
-    /// The new values. A change of settings holds for the calls of its own row.
+    /// The new values.
     fn assigned(&self, old: &Batch) -> Result<Batch> {
         let expressions = || self.assignments.iter().map(|(_, value)| value);
         let evaluated = |old: &Batch| -> Result<Batch> {
@@ -103,7 +110,7 @@ impl RowMaker {
                 expressions().map(|value| expr::evaluate(value, old, &self.context)).collect::<Result<_>>()?;
             Ok(Batch { rows: old.rows, columns })
         };
-        if old.rows <= 1 || RoutineCalls::of(expressions()) != RoutineCalls::Volatile {
+        if old.rows <= 1 || !self.takes_single_rows {
             return evaluated(old);
         }
         let mut all = Batch::default();

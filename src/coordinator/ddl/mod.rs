@@ -137,6 +137,10 @@ async fn sample_and_lock(
     plan: &CachedPlan,
     nesting: Nesting,
 ) -> Result<(Arc<Statement>, Option<early_sample::Sampled>)> {
+    let admitted = Arc::clone(&plan.last_shared());
+    if let Body::Define(Define::DropDatabase { name, .. }) = &admitted.body {
+        boxed(schema::require_unused(execution, name)).await?;
+    }
     let statement = lock_for(execution, plan, nesting, true).await?;
     if let Body::Define(Define::CreateIndex(create)) = &statement.body
         && create.concurrently

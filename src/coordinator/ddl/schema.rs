@@ -13,9 +13,17 @@ use crate::{
         state::activity::cluster_activity::ClusterActivity,
     },
     error::{Error, Result},
-    rpc::{Stop, activity::ActivityRequest},
+    rpc::{
+        Stop,
+        activity::{ActivityRequest, SessionReport},
+    },
     sql::{names::quote, syntax::objects::SchemaScript, system},
 };
+use std::time::Duration;
+
+/// As in PostgreSQL, DROP DATABASE gives sessions so long to end: a client may have closed its connection just before.
+const CLOSING_TIME_MAX: Duration = Duration::from_secs(5);
+const CLOSING_PAUSE: Duration = Duration::from_millis(50);
 
 pub fn create_database(
     execution: &mut Execution<'_>,
@@ -42,8 +50,45 @@ pub fn create_database(
     Ok(())
 }
 
-pub async fn drop_database(execution: &mut Execution<'_>, name: &str, if_exists: bool) -> Result<()> {
+/// Precedes the locks of DROP DATABASE, which would wait for the transactions of other sessions and stop their writes. Fails with
+/// 55006 unless those sessions end soon.
+pub async fn require_unused(execution: &Execution<'_>, name: &str) -> Result<()> {
     super::concurrent::check_alone(execution, "DROP DATABASE")?;
+    let (connection, shard) = (&*execution.connection, &execution.connection.core.shard);
+    let database = connection.catalog().database(name).map(|database| database.id);
+    let Some(database) = database.filter(|database| *database != connection.database) else { return Ok(()) };
+    crate::kv::slots::check_inactive(shard.kv(), database).await?;
+    let (began, request) = (shard.env().now(), ActivityRequest { sessions: true, ..ActivityRequest::default() });
+    loop {
+        let activity = connection.cancel.race(boxed(ClusterActivity::collect(&connection.core, request))).await?;
+        let count = activity.sessions().filter(|(_, it)| it.database == database.0 && is_of_client(it)).count();
+        // The sessions of a node that is down or cut off can do nothing. One that is only slow may have some.
+        let topology = shard.control().topology();
+        let reached = topology.members.keys().filter(|node| !shard.control().misses(**node));
+        let slow = reached.map(|node| topology.name_of(*node)).find(|name| activity.missing.contains(name));
+        let detail = match (count, slow) {
+            (0, None) => return Ok(()),
+            (0, Some(node)) => format!("Node {node} has not told which sessions it has."),
+            (1, _) => "There is 1 other session using the database.".to_owned(),
+            _ => format!("There are {count} other sessions using the database."),
+        };
+        if shard.env().now().saturating_sub(began) >= CLOSING_TIME_MAX {
+            let message = format!("database \"{name}\" is being accessed by other users");
+            return Err(Error::new(SqlState::OBJECT_IN_USE, message)
+                .with_detail(detail)
+                .with_hint("Close the sessions, or end them with DROP DATABASE … WITH (FORCE)."));
+        }
+        shard.env().sleep(CLOSING_PAUSE).await;
+    }
+}
+
+/// The node's own jobs have no address, and the idle sessions of a shard-local handle belong to no call.
+fn is_of_client(session: &SessionReport) -> bool {
+    let is_pooled = session.remote == "embedded" && session.application == "shard-local" && session.transaction == 0;
+    !session.remote.is_empty() && !is_pooled
+}
+
+pub async fn drop_database(execution: &mut Execution<'_>, name: &str, if_exists: bool) -> Result<()> {
     let Some(database) = execution.connection.catalog().database(name).map(|database| database.id) else {
         let message = format!("database \"{name}\" does not exist");
         if if_exists {

@@ -26,6 +26,7 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
+            host::locking::hold_locked_tables,
             query::{gather::Query, kept::Kept, subplans::statement_context},
             read::point_read,
             write::{end_load, fail_load, layout, loader_for, send_packs},
@@ -168,6 +169,7 @@ pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<
                             rows.push(batch).await?;
                         }
                         out.locked = Some(rows);
+                        boxed(hold_locked_tables(execution, &statement.locked_tables)).await?;
                     }
                     Ok(stream)
                 }

@@ -3,13 +3,12 @@
 //! A cursor that locks rows as they are fetched cannot run again either, and waits in the same way.
 
 use crate::{
-    base::{features::Feature, value::Value},
+    base::{features::Feature, lock_mode::LockMode, value::Value},
     catalog::Table,
     coordinator::{
         execution::{
             Execution,
             admission::{Admitted, Entry, admit},
-            host::locking::locks_of,
             plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
         },
         state::connection::Connection,
@@ -32,7 +31,7 @@ pub fn ignores_snapshot(connection: &Connection) -> bool {
 /// Whether it is a COPY TO of a query that locks rows. It takes all locks before it sends a row, so that it can run again.
 pub fn is_locking_copy(copy: &Copy) -> bool {
     let CopySource::Query(statement) = &copy.source else { return false };
-    matches!(&statement.body, Body::Query(plan) if !locks_of(plan).is_empty())
+    matches!(statement.body, Body::Query(_)) && !statement.locked_tables.is_empty()
 }
 
 /// The tables that a statement has to hold from the start: that of a COPY FROM with those that it references, or those whose rows a
@@ -44,9 +43,7 @@ fn tables_to_hold(statement: &Statement, connection: &Connection) -> Vec<Arc<Tab
             let parents = table.foreign_keys.iter().filter_map(|key| catalog.table(key.parent));
             std::iter::once(table).chain(parents).filter(|table| !table.is_multi()).cloned().collect()
         }
-        Body::Query(plan) => {
-            locks_of(plan).into_iter().filter_map(|(table, _)| catalog.table(table).cloned()).collect()
-        }
+        Body::Query(_) => statement.locked_tables.iter().filter_map(|table| catalog.table(*table).cloned()).collect(),
         _ => Vec::new(),
     }
 }
@@ -69,7 +66,7 @@ pub async fn hold_tables(
         let (cancel, timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
         let mut is_current = true;
         for table in tables_to_hold(&statement, execution.connection) {
-            match cancel.race(execution.transaction().use_table(&table, timeout)).await {
+            match cancel.race(execution.transaction().use_table(&table, LockMode::RowExclusive, timeout)).await {
                 Err(error) if error.is_stale_catalog() => {
                     execution.connection.refresh_catalog().await?;
                     execution.connection.open_transaction().kv.drop_snapshot();

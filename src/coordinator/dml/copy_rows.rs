@@ -6,7 +6,7 @@ use super::{
     copy_lock::ignores_snapshot,
     multi::Inserter,
     pipeline::{
-        Pipeline, finish,
+        Pipeline, bind, finish,
         program::{evaluate, input_of, is_true},
         rows::{Row, Stage},
         triggers::begin_change,
@@ -18,10 +18,10 @@ use crate::{
     coordinator::execution::Execution,
     error::{Error, Result},
     sql::{
-        bind::write_rules::may_run_statements,
-        expr::Context,
+        bind::{draws::SequenceUses, write_rules::may_run_statements},
+        expr::{Context, context::Draws},
         plan::{
-            expressions::{RoutineCalls, effects},
+            expressions::RoutineCalls,
             write::{RowProgram, TableRules},
         },
     },
@@ -65,6 +65,8 @@ pub struct RowWriter {
     filter: Option<RowProgram>,
     /// With the option DEFAULT, the default of each column of the stream, by stored position.
     asked_defaults: BTreeMap<usize, RowProgram>,
+    /// A volatile routine sees the earlier rows, and `currval` the value that its own row has drawn.
+    takes_single_rows: bool,
     /// `None` for a multi-leader table.
     pipeline: Option<(Pipeline, Stage)>,
 }
@@ -78,27 +80,56 @@ impl RowWriter {
         (filter, asked_defaults): (Option<RowProgram>, BTreeMap<usize, RowProgram>),
         context: Arc<Context>,
     ) -> Result<RowWriter> {
+        let expressions =
+            || filter.iter().chain([&defaults.1]).chain(asked_defaults.values()).flat_map(|it| &it.expressions);
+        let mut uses = SequenceUses::default();
+        uses.add(expressions());
+        uses.add_rules(&rules, &[TriggerEvent::Insert]);
+        let takes_single_rows = bind(execution, |bind| Ok(uses.draws(bind))).await? == Draws::Singly
+            || RoutineCalls::of(expressions()) == RoutineCalls::Volatile;
         if rules.table.is_multi() {
-            return Ok(RowWriter { context, defaults, filter, asked_defaults, pipeline: None });
+            return Ok(RowWriter { context, defaults, filter, asked_defaults, takes_single_rows, pipeline: None });
         }
         let mut pipeline = Pipeline::new(execution, context.clone());
         pipeline.output.ignores_snapshot = ignores_snapshot(execution.connection);
         begin_change(execution, &mut pipeline, &rules, TriggerEvent::Insert, &[]).await?;
-        let expressions =
-            || filter.iter().chain([&defaults.1]).chain(asked_defaults.values()).flat_map(|it| &it.expressions);
         let may_load = !expressions().any(may_run_statements);
         pipeline.calls = RoutineCalls::of(expressions());
         let stage = Stage::new(execution, &pipeline, &rules, TriggerEvent::Insert, &[]).loading(may_load);
         pipeline.calls = RoutineCalls::None;
-        Ok(RowWriter { context, defaults, filter, asked_defaults, pipeline: Some((pipeline, stage)) })
+        Ok(RowWriter {
+            context,
+            defaults,
+            filter,
+            asked_defaults,
+            takes_single_rows,
+            pipeline: Some((pipeline, stage)),
+        })
     }
 
     /// Returns how many of the rows were inserted.
     pub async fn write(
         &mut self,
         execution: &mut Execution<'_>,
-        ParsedRows { mut rows, defaulted, .. }: ParsedRows,
+        ParsedRows { rows, defaulted, .. }: ParsedRows,
         mut inserter: Option<&mut Inserter>,
+    ) -> Result<u64> {
+        if !self.takes_single_rows {
+            return self.write_together(execution, (rows, &defaulted[..]), inserter).await;
+        }
+        let mut count = 0;
+        for (place, row) in rows.into_iter().enumerate() {
+            let own = Vec::from_iter(defaulted.iter().filter(|it| it.0 == place).map(|it| (0, it.1)));
+            count += boxed(self.write_together(execution, (vec![row], &own[..]), inserter.as_deref_mut())).await?;
+        }
+        Ok(count)
+    }
+
+    async fn write_together(
+        &mut self,
+        execution: &mut Execution<'_>,
+        (mut rows, defaulted): (Vec<Row>, &[(usize, usize)]),
+        inserter: Option<&mut Inserter>,
     ) -> Result<u64> {
         for (position, default) in &self.asked_defaults {
             let places = Vec::from_iter(defaulted.iter().filter(|it| it.1 == *position).map(|it| it.0));
@@ -113,24 +144,6 @@ impl RowWriter {
                 .enumerate()
                 .for_each(|(number, place)| rows[*place].new[*position] = values.columns[0].value(number));
         }
-        let expressions = || self.filter.iter().chain([&self.defaults.1]).flat_map(|it| &it.expressions);
-        // A volatile routine sees the earlier rows, and `currval` the value that its own row has drawn.
-        if RoutineCalls::of(expressions()) != RoutineCalls::Volatile && expressions().map(effects).sum::<usize>() < 2 {
-            return self.write_together(execution, rows, inserter).await;
-        }
-        let mut count = 0;
-        for row in rows {
-            count += boxed(self.write_together(execution, vec![row], inserter.as_deref_mut())).await?;
-        }
-        Ok(count)
-    }
-
-    async fn write_together(
-        &mut self,
-        execution: &mut Execution<'_>,
-        mut rows: Vec<Row>,
-        inserter: Option<&mut Inserter>,
-    ) -> Result<u64> {
         if rows.is_empty() {
             return Ok(0);
         }

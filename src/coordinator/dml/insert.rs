@@ -20,7 +20,7 @@ use crate::{
     kv::{Loader, WriteBatch},
     sql::{
         self,
-        expr::{Context, Expr},
+        expr::{Context, Expr, context::Draws},
         modify::Layout,
         plan::{Insert, Node},
     },
@@ -215,7 +215,7 @@ impl InsertInput<'_> {
         match self {
             InsertInput::Values { rows: [], .. } => Ok(None),
             InsertInput::Values { rows, types, context } => {
-                let part = if singly { &rows[..1] } else { &rows[..] };
+                let part = if singly || context.draws == Draws::Singly { &rows[..1] } else { &rows[..] };
                 let batch = execution.evaluate(|| sql::execute::values(part, types, context)).await?;
                 let all = *rows;
                 *rows = &all[batch.rows..];

@@ -45,6 +45,7 @@ use crate::{
             Admitted,
             clock::{before_nested_reads, reads_latest},
         },
+        host::locking::hold_locked_tables,
         nested::visibility::restart_command,
         query::kept::Kept,
     },
@@ -82,8 +83,24 @@ pub async fn run_statement(
         // Only a program can change the latest row without a current snapshot.
         boxed(before_nested_reads(execution)).await?;
     }
+    if !statement.locked_tables.is_empty() {
+        boxed(hold_other_tables(execution, statement)).await?;
+    }
     // Boxed: it is much larger than a program.
     boxed(run_change(execution, &statement.body, context)).await
+}
+
+/// Holds the tables of a change's locking clauses, except the one that it changes and so holds anyway.
+async fn hold_other_tables(execution: &mut Execution<'_>, statement: &Admitted) -> Result<()> {
+    let target = match &statement.body {
+        Body::Insert(insert) => Some(insert.table.id),
+        Body::Update(update) => Some(update.table.id),
+        Body::Delete(delete) => Some(delete.table.id),
+        Body::Write(write) => write.change.as_ref().map(|change| change.rules.table.id),
+        _ => None,
+    };
+    let others = Vec::from_iter(statement.locked_tables.iter().copied().filter(|table| Some(*table) != target));
+    hold_locked_tables(execution, &others).await
 }
 
 /// The same by the plan.

@@ -21,7 +21,7 @@ pub mod write;
 use crate::{
     base::{batch::Batch, boxed::boxed, ids::TableId, time::Timestamp, value::Value},
     catalog::{Catalog, Table},
-    coordinator::state::{connection::Connection, settings::SettingValues},
+    coordinator::state::{connection::Connection, policy_watch::PolicyWatch, settings::SettingValues},
     error::Result,
     kv,
     sql::{
@@ -29,6 +29,7 @@ use crate::{
         expr::{Context, Expr},
         plan::{MultiUse, Node, Targets, table_of},
         point,
+        policy_reads::PolicyReads,
     },
     txn::{ReadView, SchemaVersion},
 };
@@ -36,6 +37,7 @@ use admission::{Admission, followers};
 use query::{
     explain::Watch,
     gather::{Place, Query},
+    policy_scans::PolicyScans,
 };
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
@@ -81,6 +83,14 @@ pub struct StatementState {
     pub held_rows: Option<Rc<nested::held_rows::HeldRows>>,
     /// It is the body of a trigger that runs ahead of its turn: see [`nested::TriggerCall::is_tentative`].
     pub is_tentative: bool,
+    /// Set if its row policies may read settings.
+    pub policy_watch: Option<Rc<PolicyWatch>>,
+    /// Within a routine that a policy has called: the policies that must learn what it reads, and the routine's oid.
+    pub policy_call: Option<(Arc<PolicyReads>, u32)>,
+    /// Set if it may have changed a row that it comes to lock. Up to this statement number it has only taken locks.
+    pub only_locks_until: Option<u32>,
+    /// Its queries are one of the two runs of a cursor, which must come to the same rows.
+    pub runs_twice: bool,
 }
 
 impl StatementState {
@@ -104,6 +114,12 @@ impl StatementState {
             self.spare_context = Some(context);
         }
         self.context.is_none()
+    }
+
+    /// See [`PolicyWatch::check`].
+    #[inline]
+    pub fn check_policies(&self, connection: &Connection) -> Result<()> {
+        self.policy_watch.as_ref().map_or(Ok(()), |watch| watch.check(connection))
     }
 
     /// See [`host::Runtime::has_cursors`].
@@ -178,7 +194,7 @@ impl Execution<'_> {
         let transaction = self.connection.transaction.as_ref();
         self.state.visibility.start(transaction.map_or(0, |transaction| transaction.kv.statement()));
         let new = Arc::make_mut(&mut context);
-        (new.seed, new.parameters) = (self.connection.seed, parameters);
+        (new.seed, new.parameters, new.draws) = (self.connection.seed, parameters, self.state.admission.draws());
         new.transaction_micros = transaction.map_or(now, |transaction| transaction.started_micros);
         (new.statement_micros, new.clock_micros) = (self.state.outer_micros.unwrap_or(now), now);
         new.transaction_id = transaction.map_or(0, |transaction| transaction.kv.id().0);
@@ -218,7 +234,10 @@ impl Execution<'_> {
         }
         let core = self.connection.core.clone();
         let interrupted = query.visibility.enter(self, query.snapshot.as_ref());
+        let watch = query.policies.as_ref().map(|policies| policies.watch.clone());
+        let of_reader = std::mem::replace(&mut self.state.policy_watch, watch);
         let batch = host::drive(self, std::pin::pin!(boxed(query.next(&core)))).await;
+        self.state.policy_watch = of_reader;
         interrupted.resume(self);
         batch
     }
@@ -348,6 +367,9 @@ impl Execution<'_> {
                 self.count_op(&catalog, table, &row_key);
             }
         }
+        self.state.check_policies(self.connection)?;
+        query.policies = PolicyScans::new(self.state.policy_watch.as_ref(), node, &query.executor)?;
+        query.is_serial = self.state.runs_twice;
         query.visibility = nested::visibility::QueryVisibility::of(self);
         query.follows_moves = query::reroute::is_allowed(self.connection, &view);
         query.followers = followers::Followers::of(self);

@@ -4,6 +4,7 @@ use super::Execution;
 use crate::{
     base::{
         ids::TabletId,
+        lock_mode::LockMode,
         sqlstate::SqlState,
         write::{Write, WriteKind},
     },
@@ -60,7 +61,8 @@ async fn try_commit(execution: &mut Execution<'_>, batch: &mut WriteBatch) -> Re
 /// For a change that has found no rows: waits for the locks of its table and holds it, as its first write would have.
 pub async fn hold_table(execution: &mut Execution<'_>, table: &Table) -> Result<()> {
     let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
-    let is_current = cancel.race(execution.transaction().use_table(table, lock_timeout)).await?;
+    let is_current =
+        cancel.race(execution.transaction().use_table(table, LockMode::RowExclusive, lock_timeout)).await?;
     if is_current { Ok(()) } else { Err(crate::txn::stale_snapshot()) }
 }
 

@@ -166,6 +166,10 @@ async fn run(
     }
     state.admission.share_clock(&outer.state.admission);
     (state.held_rows, state.is_tentative) = (held_rows, is_tentative);
+    let of_policy = outer.state.policy_watch.clone().filter(|watch| watch.reads.calls(routine.oid));
+    if let Some(watch) = &of_policy {
+        state.policy_call.get_or_insert_with(|| (watch.reads.clone(), routine.oid));
+    }
     let _outlines = OutlineKeeper::start();
     let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
     if is_plain && matches!(code.body, Body::Program(_)) {
@@ -205,6 +209,8 @@ async fn run(
     }
     visibility::restore_snapshot(outer.connection, saved);
     outer.show_settings_since(&settings);
+    state.policy_call.iter().for_each(|(policies, called)| policies.learn(*called, &code.setting_reads.borrow()));
+    of_policy.iter().for_each(|watch| watch.note_own_changes(&settings, outer.connection));
     value.map_err(Error::without_position).and_then(|value| restored.map(|()| value))
 }
 

@@ -29,6 +29,7 @@ use crate::{
         self,
         execute::memory::Held,
         parse::{Parsed, Script, body},
+        policy_reads::SettingReads,
         syntax::{
             name::QualifiedName,
             program::{Program, Sql},
@@ -75,6 +76,8 @@ pub struct Code {
     plans: RefCell<Vec<(PlanKey, Rc<Cached<ChargedPlan>>)>>,
     /// By the numbers of their expressions.
     analyses: RefCell<Vec<Option<Rc<Analysis>>>>,
+    /// What those expressions read, for the policies that call it.
+    pub setting_reads: RefCell<SettingReads>,
     shown: OnceCell<Rc<str>>,
     /// Types by their names, as of a catalog and a search path.
     types: RefCell<BTreeMap<String, (CatalogStamp, Rc<[String]>, DeclaredType)>>,
@@ -119,8 +122,8 @@ impl Code {
             RoutineLanguage::PlPgSql => body::program(&routine).map(Body::Program),
         };
         let body = connection.preemptible().run(parse).await?;
-        let (plans, analyses, shown, types) = Default::default();
-        Ok(Code { routine, body, plans, analyses, shown, types, _memory: None })
+        let (plans, analyses, setting_reads, shown, types) = Default::default();
+        Ok(Code { routine, body, plans, analyses, setting_reads, shown, types, _memory: None })
     }
 
     /// The body of DO, as a procedure without parameters.

@@ -137,6 +137,7 @@ async fn plan(frame: &mut Frame<'_>, sql: &Sql) -> Result<Form> {
     let Some(expression) = only_expression(&statement).filter(|_| values.len() == sql.slots.len()) else {
         return Ok(Form::Query(plan, values));
     };
+    frame.code.setting_reads.borrow_mut().add(expression);
     let is_same = |analysis: &Rc<Analysis>| std::ptr::eq(analysis.statement.as_ptr(), Arc::as_ptr(&statement));
     let analysis = frame.code.analysis_of(sql).filter(is_same);
     let analysis = analysis.unwrap_or_else(|| Rc::new(Analysis::new(frame, sql, &statement, expression)));

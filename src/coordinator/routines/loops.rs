@@ -14,11 +14,18 @@ use crate::{
         types::{DataType, TypeKind},
         value::{Array, Value},
     },
-    coordinator::execution::nested::{LOOP_ROWS, held_rows::send_held_rows, locks_rows},
+    coordinator::execution::{
+        Execution,
+        nested::{LOOP_ROWS, held_rows::send_held_rows},
+    },
     error::{Error, Result},
     sql::syntax::program::{Action, LoopKind, Sql, Step, Target},
 };
-use std::sync::Arc;
+use std::{
+    cell::{Cell, RefCell},
+    rc::{Rc, Weak},
+    sync::Arc,
+};
 
 /// A loop may end only by the error of a row that is held, so these are sent after so many rounds.
 const HELD_ROUNDS_MAX: u64 = 4096;
@@ -57,22 +64,35 @@ impl Effort {
     }
 }
 
+/// The rows of a loop. They are taken out while they are read.
+type LoopReader = Cell<Option<Box<RowReader>>>;
+
+/// The loops over rows that a session is in, as far as their bodies may end the transaction.
+#[derive(Default)]
+pub struct OpenLoops(RefCell<Vec<Weak<LoopReader>>>);
+
+impl OpenLoops {
+    /// Precedes the end of a transaction: see [`RowReader::hold`].
+    pub async fn hold(&self, execution: &mut Execution<'_>) -> Result<()> {
+        for place in self.0.take().iter().filter_map(Weak::upgrade) {
+            let Some(mut reader) = place.take() else { continue };
+            boxed(reader.hold(execution)).await?;
+            place.set(Some(reader));
+        }
+        Ok(())
+    }
+}
+
 /// What decides whether a loop goes on, and sets its variables.
 enum Source<'p> {
     While(Option<&'p Sql>),
     Range { slot: usize, next: i64, last: i64, step: i64 },
-    Rows { into: &'p [Target], reader: Box<RowReader> },
+    Rows { into: &'p [Target], reader: Rc<LoopReader>, row_type: DataType, fetches_ahead: bool },
     Elements { into: &'p [Target], array: Arc<Array>, data_type: DataType, slice: usize, taken: usize },
 }
 
 pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &LoopKind, body: &[Step]) -> Result<Flow> {
     let (mut source, mut rounds, place) = (Source::begin(frame, kind, body).await?, 0_u64, frame.place);
-    if let Source::Rows { reader, .. } = &mut source
-        && frame.program.may_end_transaction
-        && frame.execution.state.has_ended_transaction.is_some()
-    {
-        reader.cursor.read_ahead(&mut frame.execution).await?;
-    }
     let flow = loop {
         // A body may never have to wait.
         if frame.effort.is_turn_due() {
@@ -80,12 +100,6 @@ pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &Loop
         }
         frame.execution.connection.cancel.check()?;
         frame.place = place;
-        if let Source::Rows { reader, .. } = &source
-            && reader.cursor.locked.is_some()
-            && matches!(kind, LoopKind::Query { .. })
-        {
-            boxed(reader.before_round(&mut frame.execution)).await?;
-        }
         if !source.advance(frame).await? {
             break Flow::Next;
         }
@@ -103,8 +117,8 @@ pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &Loop
             flow => break flow,
         }
     };
-    if let (Source::Rows { into, reader }, 0) = (&source, rounds) {
-        frame.assign_row(into, Typed::null(reader.row_type)).await?;
+    if let (Source::Rows { into, row_type, .. }, 0) = (&source, rounds) {
+        frame.assign_row(into, Typed::null(*row_type)).await?;
     }
     if !matches!(source, Source::While(_)) {
         frame.set_found(rounds > 0);
@@ -113,6 +127,16 @@ pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &Loop
 }
 
 impl<'p> Source<'p> {
+    fn of_rows(frame: &Frame<'_>, into: &'p [Target], reader: RowReader, fetches_ahead: bool) -> Source<'p> {
+        let (row_type, reader) = (reader.row_type, Rc::new(Cell::new(Some(Box::new(reader)))));
+        if frame.program.may_end_transaction && frame.execution.state.has_ended_transaction.is_some() {
+            let mut open = frame.routines.loops.0.borrow_mut();
+            open.retain(|other| other.strong_count() > 0);
+            open.push(Rc::downgrade(&reader));
+        }
+        Source::Rows { into, reader, row_type, fetches_ahead }
+    }
+
     async fn begin(frame: &mut Frame<'_>, kind: &'p LoopKind, body: &[Step]) -> Result<Source<'p>> {
         Ok(match kind {
             LoopKind::Always => Source::While(None),
@@ -127,15 +151,17 @@ impl<'p> Source<'p> {
                 Source::Range { slot: *slot, next, last, step: if *is_reverse { -step } else { step } }
             }
             LoopKind::Query { into, rows } => {
-                let mut reader = Box::new(cursors::open_query(frame, rows, LOOP_ROWS).await?);
+                let mut reader = cursors::open_query(frame, rows, LOOP_ROWS).await?;
                 // Without a limit, a batch would leave no rows to the other workers of a queue.
-                if !(locks_rows(&reader.cursor.statement) && reader.has_limit()) || may_leave(body) {
-                    reader.lock_single_rows();
+                let may_batch = reader.cursor.locked.as_ref().is_some_and(|locked| !locked.has_inner_locks);
+                if !(may_batch && reader.has_limit()) || may_leave(body) {
+                    reader.take_single_rows();
                 }
-                Source::Rows { into, reader }
+                Source::of_rows(frame, into, reader, true)
             }
             LoopKind::Cursor { into, cursor, arguments } => {
-                Source::Rows { into, reader: Box::new(cursors::open_bound(frame, *cursor, arguments).await?) }
+                let reader = cursors::open_bound(frame, *cursor, arguments).await?;
+                Source::of_rows(frame, into, reader, false)
             }
             LoopKind::Elements { into, slice, array } => {
                 let Typed { value, data_type } = frame.evaluate(array).await?;
@@ -155,10 +181,15 @@ impl<'p> Source<'p> {
                 frame.provide(*slot, Typed::of(Value::Int4(*next as i32), TypeKind::Int4));
                 *next += *step;
             }
-            Source::Rows { into, reader } => match reader.next(&mut frame.execution).await? {
-                Some(row) => frame.assign_row(into, row).await?,
-                None => return Ok(false),
-            },
+            Source::Rows { into, reader: place, fetches_ahead, .. } => {
+                let mut reader = place.take().ok_or_else(lost_rows)?;
+                if *fetches_ahead && reader.cursor.locked.is_some() {
+                    boxed(reader.before_round(&mut frame.execution)).await?;
+                }
+                let Some(row) = reader.next(&mut frame.execution).await? else { return Ok(false) };
+                place.set(Some(reader));
+                frame.assign_row(into, row).await?;
+            }
             Source::Elements { into, array, data_type, slice, taken } => {
                 let dimensions = array.dimensions[array.dimensions.len() - *slice..].to_vec();
                 let count: usize = dimensions.iter().map(|(length, _)| *length as usize).product();
@@ -179,6 +210,13 @@ impl<'p> Source<'p> {
         }
         Ok(true)
     }
+}
+
+fn lost_rows() -> Error {
+    Error::new(
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        "the query of the loop has failed at the end of its transaction",
+    )
 }
 
 /// Whether the body of a loop may end it early, other than by an error.

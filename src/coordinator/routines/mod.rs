@@ -47,6 +47,7 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 pub struct Routines {
     code: code::CodeCache,
     cursors: cursors::Cursors,
+    loops: loops::OpenLoops,
     domain_checks: DomainChecks,
     row_types: row_types::RowTypes,
     /// Triggers that are running.

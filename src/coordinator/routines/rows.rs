@@ -11,6 +11,7 @@ use crate::{
         host::locking::{fetch_for_loop, without_changed_rows},
         nested::{self, Cursor, row_of},
         plan::CachedPlan,
+        query::kept::Kept,
     },
     error::{Error, Result},
     fragment::scratch::RowStore,
@@ -90,12 +91,12 @@ impl RowReader {
         matches!(plan, Node::Limit { limit: Some(_), .. })
     }
 
-    /// For a reader that may stop at any row: SKIP LOCKED then locks none ahead.
-    pub fn lock_single_rows(&mut self) {
+    /// For a reader that may stop at any row, or change the next: its query then locks none ahead, and draws no value for one.
+    pub fn take_single_rows(&mut self) {
         self.cursor.query.iter_mut().for_each(|query| query.executor.want(1));
     }
 
-    /// Precedes each round of a FOR loop with SKIP LOCKED. As in PostgreSQL, the loop skips the rows that its transaction has changed
+    /// Precedes each round of a FOR loop that locks rows. As in PostgreSQL, the loop skips the rows that its transaction has changed
     /// before they are fetched.
     pub async fn before_round(&self, execution: &mut Execution<'_>) -> Result<()> {
         let Some(locked) = &self.cursor.locked else { return Ok(()) };
@@ -112,6 +113,7 @@ impl RowReader {
 
     /// The next row, as a record.
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Typed>> {
+        self.cursor.check_policies(execution.connection)?;
         loop {
             while self.batch.as_ref().is_none_or(|batch| self.taken == batch.rows) {
                 let Some(batch) = boxed(self.cursor.next(execution)).await? else {
@@ -132,11 +134,7 @@ impl RowReader {
     /// False if the cursor has locked the row that was just taken, and its transaction has changed or deleted it since.
     async fn is_unchanged(&self, execution: &mut Execution<'_>) -> Result<bool> {
         let (Some(locked), Some(batch)) = (&self.cursor.locked, &self.batch) else { return Ok(true) };
-        // The loop of a procedure may outlast its transaction.
-        let open = execution.connection.transaction.as_ref();
-        if !open.zip(locked.usage.get()).is_some_and(|(open, usage)| open.pending.cursors.contains(usage)) {
-            return Ok(true);
-        }
+        locked.load(1).await?;
         let mut row = batch.slice(self.taken - 1, 1);
         // The running query of a loop has just compared the row, to fill its limit.
         let is_compared = locked.has_limit && locked.fetched_at.get().is_some() && self.cursor.query.is_some();
@@ -145,6 +143,25 @@ impl RowReader {
         }
         locked.stand_on(Some(&row));
         Ok(row.rows > 0)
+    }
+
+    /// For a loop whose transaction ends: fetches the rows that are left, and keeps them for its later rounds.
+    pub async fn hold(&mut self, execution: &mut Execution<'_>) -> Result<()> {
+        if self.cursor.usage.is_none() {
+            return Ok(());
+        }
+        if let Some(locked) = self.cursor.locked.clone() {
+            let (mut rows, passed) = (Kept::spilling(execution.connection), self.cursor.passed);
+            fetch_for_loop(execution, &locked, 1).await?;
+            while self.next(execution).await?.is_some() {
+                rows.push(self.batch.as_ref().map(|batch| batch.slice(self.taken - 1, 1)).unwrap_or_default()).await?;
+            }
+            (self.batch, self.cursor.ready, self.cursor.passed) = (None, rows, passed);
+        } else {
+            self.cursor.read_ahead(execution).await?;
+        }
+        (self.cursor.usage, self.cursor.locked, self.cursor.policies) = (None, None, None);
+        Ok(())
     }
 
     fn set_batch(&mut self, batch: Batch) {

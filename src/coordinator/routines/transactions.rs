@@ -19,6 +19,7 @@ pub async fn end(frame: &mut Frame<'_>, commits: bool, chains: bool) -> Result<(
         let verb = if commits { "commit" } else { "roll back" };
         return Err(refusal(&format!("cannot {verb} while a subtransaction is active")));
     }
+    frame.routines.loops.hold(execution).await?;
     let modes = execution.connection.settings.modes();
     frame.routines.cursors.take_all();
     if commits {

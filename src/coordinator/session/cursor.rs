@@ -22,13 +22,16 @@ use crate::{
         dml::copy_lock::hold_tables,
         execution::{
             admission::{Entry, admit},
-            host::locking::{has_inner_locks, locks_on_fetch, runs_again_on_fetch, without_changed_rows},
+            host::locking::{CursorLocks, cursor_row, without_changed_rows},
             nested::{locks_rows, next_recorded, tables_in_use::note_cursor},
             plan::plan_size::kept_bytes,
             query::{kept::Kept, subplans::statement_context},
             read::point_read,
         },
-        state::transaction::cursor_rows::{Passed, Recording},
+        state::{
+            policy_watch::PolicyFetch,
+            transaction::cursor_rows::{Passed, Recording},
+        },
     },
     error::{Error, Result},
     sql::{
@@ -37,7 +40,7 @@ use crate::{
         utility::Utility,
     },
 };
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 /// How much of a cursor WITH HOLD a commit reads into memory without need.
 const READ_AHEAD_BYTES: usize = 4 << 20;
@@ -48,9 +51,16 @@ pub struct Fetching {
     /// Rows it may still give.
     left: usize,
     given: u64,
+    /// It is no FETCH, but the Execute message.
+    pub(super) is_execute: bool,
 }
 
 impl Fetching {
+    /// One that goes on to the last row.
+    pub(super) fn of_all(cursor: &str, is_execute: bool) -> Fetching {
+        Fetching { cursor: cursor.to_string(), left: usize::MAX, given: 0, is_execute }
+    }
+
     fn count(&mut self, batch: Batch) -> Batch {
         self.left -= batch.rows;
         self.given += batch.rows as u64;
@@ -59,7 +69,7 @@ impl Fetching {
 
     /// The command tag.
     pub fn tag(&self) -> Tag {
-        Tag::counted("FETCH", self.given)
+        if self.is_execute { Tag::new("SELECT") } else { Tag::counted("FETCH", self.given) }
     }
 }
 
@@ -96,25 +106,20 @@ pub(super) async fn declare_cursor(
         return Err(Error::unsupported("a cursor over a statement that is not a query"));
     }
     let memory = memory_of_values(session, name, &values)?;
-    let (mut portal, core) = (Portal::new(prepared.clone(), values, Some(memory)), session.connection.core.clone());
-    let budget = core.shard.scratch().budget();
+    let mut portal = Portal::new(prepared.clone(), values, Some(memory));
     portal.scroll = scroll.then(|| Box::new(Scroll::new(&session.connection)));
     let sees_own_writes =
         session.connection.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
     portal.hold = is_held
         .then(|| Box::new(Hold { ahead: Kept::spilling(&session.connection), sees_own_writes, is_lasting: false }));
-    let fields = portal.prepared.shared_fields();
-    let current = session.connection.cursor_rows.open(name, fields, &portal.prepared.plan().last().body, budget);
-    current.has_inner_locks.set(has_inner_locks(&prepared.plan().last()));
-    portal.current = Some(current.clone());
+    let current = cursor_row(&prepared.plan().last(), prepared.shared_fields(), &session.connection);
+    session.connection.cursor_rows.open(name, &current);
+    portal.current = Some(current);
     session.portals.insert(name, portal);
     let last_in_batch = session.last_in_batch;
     let begun = begin_portal(session, name, true).await;
     session.connection.cursor_rows.end_recording(Recording::default());
     begun?;
-    current
-        .usage
-        .get_or_init(|| note_cursor(&mut session.connection, &prepared.plan().last(), current.updatable_tables()));
     session.last_in_batch = last_in_batch;
     Ok(())
 }
@@ -126,13 +131,28 @@ pub(super) async fn begin_portal(session: &mut Session, name: &str, stays_open: 
         return Ok(());
     };
     let Some(values) = portal.values.take() else { return Ok(()) };
-    let prepared = portal.prepared.clone();
+    let (prepared, declared) = (portal.prepared.clone(), portal.current.clone());
     prepared.note_run();
     (session.last_in_batch, session.ends_script) = (false, false);
-    let mut run = begin_query(session, &prepared, values).await.inspect_err(|_| _ = session.portals.remove(name))?;
+    let (statement, connection) = (Arc::clone(&prepared.plan().last_shared()), &session.connection);
+    let followed = declared.as_ref().map(|current| current.updatable_tables()).unwrap_or_default();
+    let is_locking = locks_rows(&statement);
+    let current = declared.or_else(|| is_locking.then(|| cursor_row(&statement, prepared.shared_fields(), connection)));
+    let locks = current.as_ref().filter(|_| is_locking).map(|it| CursorLocks::of(&statement, it, connection));
+    session.connection.cursor_rows.resume_recording(current.as_ref(), 0);
+    session.state.runs_twice = locks == Some(CursorLocks::Twice);
+    let begun = begin_query(session, &prepared, values, locks).await;
+    session.state.runs_twice = false;
+    session.connection.cursor_rows.end_recording(Recording::default());
+    let mut run = begun.inspect_err(|_| _ = session.portals.remove(name))?;
     run.hold_tables(session);
     session.connection.activity.release_tables();
+    if let Some(current) = &current {
+        current.usage.get_or_init(|| note_cursor(&mut session.connection, &prepared.plan().last(), followed));
+    }
+    let policies = PolicyFetch::new(session.state.policy_watch.as_ref(), &session.connection)?;
     if let Some(portal) = session.portals.get_mut(name) {
+        (portal.current, portal.policies) = (current, policies);
         (portal.suspended, portal.context) = (Some(run), session.state.context.take());
     }
     if stays_open {
@@ -141,29 +161,32 @@ pub(super) async fn begin_portal(session: &mut Session, name: &str, stays_open: 
     Ok(())
 }
 
-async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec<Value>) -> Result<Run> {
+async fn begin_query(
+    session: &mut Session,
+    prepared: &Rc<Prepared>,
+    values: Vec<Value>,
+    locks: Option<CursorLocks>,
+) -> Result<Run> {
     if super::own_writes::has_deferred(session) {
         super::own_writes::send_deferred(session).await?;
     }
     // With a transaction, a read of one row takes its snapshot too.
     session.connection.open_transaction();
-    let locks_later = locks_on_fetch(&prepared.plan().last(), &session.connection);
-    let locks_now = locks_rows(&prepared.plan().last()) && !locks_later;
-    if locks_now {
+    if matches!(locks, Some(CursorLocks::AtOpen | CursorLocks::Twice)) {
         boxed(run::start(session, prepared.clone(), values.clone())).await?;
         let run = std::mem::replace(&mut session.run, Run::None);
-        if !session.connection.cursor_rows.is_declaring() || !runs_again_on_fetch(&prepared.plan().last()) {
+        if locks == Some(CursorLocks::AtOpen) {
             return Ok(run);
         }
         session.connection.cursor_rows.restart_recording();
     } else {
         session.connection.start_statement();
     }
-    let mut statement = match locks_later {
+    let mut statement = match matches!(locks, Some(CursorLocks::OnFetch | CursorLocks::SkippingOnFetch)) {
         true => boxed(hold_tables(&mut session.execution(), prepared.plan(), &values, Entry::INNER)).await?,
         false => admit(&mut session.execution(), prepared.plan(), &values, Entry::INNER).await?,
     };
-    if locks_now {
+    if matches!(locks, Some(CursorLocks::Twice | CursorLocks::OnFetch)) {
         statement = boxed(statement.for_fetch(&session.connection, prepared.plan(), &values)).await?;
     }
     let context = statement_context(&mut session.execution(), &statement, values).await?;
@@ -228,10 +251,13 @@ pub(super) async fn move_cursor(session: &mut Session, name: &str, travel: Trave
 /// How many rows a SCROLL cursor passes on its way, and with `fetches` the rows; `None` for any other cursor.
 async fn scrolled(session: &mut Session, name: &str, travel: Travel, fetches: bool) -> Result<Option<(usize, Kept)>> {
     let portal = session.portals.get_mut(name).ok_or_else(|| no_cursor(name))?;
+    if portal.scroll.is_some() {
+        portal.check_policies(&session.connection)?;
+    }
     let Some(mut scroll) = portal.scroll.take() else { return Ok(None) };
-    let current = portal.current.clone();
+    let (current, watch) = (portal.current.clone(), portal.policies.as_ref().map(|it| it.watch.clone()));
     let going = async {
-        let mut fetching = Fetching { cursor: name.to_string(), left: usize::MAX, given: 0 };
+        let mut fetching = Fetching::of_all(name, false);
         while let missing @ 1.. = scroll.position.rows_missing(travel) {
             let batch = next_rows(session, &mut fetching, missing).await?;
             scroll.keep(batch).await?;
@@ -247,6 +273,10 @@ async fn scrolled(session: &mut Session, name: &str, travel: Travel, fetches: bo
     if let Some(portal) = session.portals.get_mut(name) {
         portal.failed |= passed.is_err();
         portal.scroll = Some(scroll);
+        // It can return to rows that it has kept, so its scans never end.
+        if passed.is_ok() {
+            portal.policies = PolicyFetch::new(watch.as_ref(), &session.connection)?;
+        }
     }
     passed.map(Some)
 }
@@ -291,6 +321,10 @@ async fn next_unchanged(session: &mut Session, fetching: &mut Fetching, rows_max
         }
     }
     current.stand_on(None);
+    if let Some(portal) = session.portals.get_mut(&fetching.cursor).filter(|_| fetching.is_execute) {
+        // It no longer counts as an open cursor.
+        portal.current = None;
+    }
     Ok(None)
 }
 
@@ -302,6 +336,9 @@ async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usi
         let (first, rest) = split(batch, rows_max);
         rest.into_iter().for_each(|rest| hold.ahead.put_back(rest));
         return Ok(Some(fetching.count(first)));
+    }
+    if portal.suspended.is_some() {
+        portal.check_policies(&session.connection)?;
     }
     session.state.context = portal.context.clone();
     let current = portal.current.clone();
@@ -338,14 +375,16 @@ async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usi
 /// Before the commit: reads the rows of a cursor WITH HOLD into a row store. A long result stays at its snapshot instead, if it can.
 pub(super) async fn read_ahead(session: &mut Session, name: &str) -> Result<()> {
     let Some(mut hold) = session.portals.get_mut(name).and_then(|portal| portal.hold.take()) else { return Ok(()) };
-    let (mut fetching, mut bytes) = (Fetching { cursor: name.to_string(), left: usize::MAX, given: 0 }, 0);
-    while bytes < READ_AHEAD_BYTES || hold.sees_own_writes {
+    let (mut fetching, mut bytes) = (Fetching::of_all(name, false), 0);
+    // The commit ends the local settings that policies may read.
+    let reads_all = hold.sees_own_writes || session.portals.get(name).is_some_and(|portal| portal.policies.is_some());
+    while bytes < READ_AHEAD_BYTES || reads_all {
         let Some(batch) = next_rows(session, &mut fetching, usize::MAX).await? else { break };
         bytes += batch.bytes();
         hold.ahead.push(batch).await?;
     }
     if let Some(portal) = session.portals.get_mut(name) {
-        portal.hold = Some(hold);
+        (portal.hold, portal.policies) = (Some(hold), None);
     }
     session.execution().apply_effects().await
 }
@@ -369,7 +408,7 @@ async fn go_forward(session: &mut Session, name: &str, travel: Travel) -> Result
                 .with_hint("Declare it with SCROLL option to enable backward scan."));
         }
     };
-    let mut fetching = Fetching { cursor: name.to_string(), left: skipped, given: 0 };
+    let mut fetching = Fetching { left: skipped, ..Fetching::of_all(name, false) };
     while boxed(next_of_cursor(session, &mut fetching, usize::MAX)).await?.is_some() {}
     Ok(Fetching { left, given: 0, ..fetching })
 }

@@ -63,7 +63,7 @@ use crate::{
     },
 };
 use admit::memory_of_values;
-use cursor::begin_portal;
+use cursor::{Fetching, begin_portal};
 use portals::{Portal, Portals, cannot_be_run};
 use prepared::Prepared;
 use protocol::{IdleLimit, Started, Watcher};
@@ -320,6 +320,7 @@ impl Session {
     pub async fn start_simple(&mut self, parsed: &Parsed, statements_in_script: usize) -> Result<Started> {
         self.check_serving()?;
         planning::accept(self, parsed)?;
+        self.connection.activity.script.replace(Some(parsed.script().clone()));
         if !std::mem::take(&mut self.timed_since_parse) {
             self.begin_running()?;
         }
@@ -463,6 +464,9 @@ impl Session {
             self.begin_running()?;
             self.begin_deferred_portal(portal).await?;
         }
+        if begins_now {
+            self.connection.activity.script.replace(Some(prepared.parsed().script().clone()));
+        }
         self.portals.insert(portal, Portal::new(prepared, values, memory));
         if begins_now {
             return boxed(begin_portal(self, portal, !runs_next)).await;
@@ -494,6 +498,7 @@ impl Session {
         self.check_not_failed(prepared.parsed())?;
         self.begin_running()?;
         (self.in_block, self.ends_script) = (self.connection.transaction.is_some(), false);
+        self.connection.activity.script.replace(Some(prepared.parsed().script().clone()));
         if self.deferred_portal.take_if(|deferred| *deferred == *portal).is_none() {
             let last_in_batch = self.last_in_batch;
             self.begin_deferred_portal(portal).await?;
@@ -504,10 +509,14 @@ impl Session {
             return Err(cannot_be_run(portal));
         }
         found.passed = None;
-        if let Some(run) = found.suspended.take() {
-            found.current.iter().for_each(|current| current.lose_position());
-            self.run = run;
-            self.state.context = found.context.clone();
+        if found.suspended.is_some() {
+            if found.current.is_some() {
+                self.run = Run::Fetch(Fetching::of_all(portal, true));
+            } else {
+                found.check_policies(&self.connection)?;
+                self.state.policy_watch = found.policies.take().map(|policies| policies.watch);
+                (self.run, self.state.context) = (found.suspended.take().unwrap_or(Run::None), found.context.clone());
+            }
             self.running_portal = Some(portal_name(portal));
             activity::note_resume(self, &prepared);
             if own_writes::has_deferred(self) {

@@ -7,12 +7,16 @@ use crate::{
     base::{sqlstate::SqlState, value::Value},
     coordinator::{
         execution::query::kept::Kept,
-        state::transaction::{
-            cursor_rows::{CursorRow, Passed},
-            open_cursors::CursorUse,
+        state::{
+            connection::Connection,
+            policy_watch::PolicyFetch,
+            transaction::{
+                cursor_rows::{CursorRow, Passed},
+                open_cursors::CursorUse,
+            },
         },
     },
-    error::Error,
+    error::{Error, Result},
     sql::{execute::memory::Held, expr::Context},
 };
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
@@ -30,8 +34,9 @@ pub(super) struct Portal {
     pub scroll: Option<Box<Scroll>>,
     /// Of any other. `None` once the Execute message has read from it, which does not count rows.
     pub passed: Option<Passed>,
-    /// The row that a declared cursor stands on, for WHERE CURRENT OF.
+    /// The row that a declared cursor stands on, for WHERE CURRENT OF, and the rows that any portal has locked.
     pub current: Option<Rc<CursorRow>>,
+    pub policies: Option<PolicyFetch>,
     /// Of a cursor that a function has opened.
     pub _usage: Option<Rc<CursorUse>>,
     /// Of a cursor WITH HOLD.
@@ -59,6 +64,12 @@ impl Portal {
         self.hold.as_ref().is_some_and(|hold| hold.is_lasting)
     }
 
+    /// Precedes a fetch.
+    pub fn check_policies(&mut self, connection: &Connection) -> Result<()> {
+        let is_running = matches!(self.suspended, Some(Run::Query(_)));
+        self.policies.as_mut().map_or(Ok(()), |policies| policies.check(connection, is_running))
+    }
+
     #[inline]
     pub fn new(prepared: Rc<Prepared>, values: Vec<Value>, memory: Option<Held>) -> Portal {
         let values = Some(values);
@@ -70,6 +81,7 @@ impl Portal {
             scroll: None,
             passed: Some(Passed::default()),
             current: None,
+            policies: None,
             _usage: None,
             hold: None,
             failed: false,

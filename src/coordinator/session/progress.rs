@@ -12,7 +12,7 @@ use crate::{
     },
     coordinator::{
         dml::copy::{CopyIn, abort_copy, feed_copy, finish_copy, next_of_copy},
-        state::access::audit::AuditKind,
+        state::{access::audit::AuditKind, policy_watch::PolicyFetch},
     },
     error::{Error, Result},
 };
@@ -132,6 +132,15 @@ impl Session {
         if let Some(name) = self.running_portal.take()
             && let Some(portal) = self.portals.get_mut(&name)
         {
+            let watch = self.state.policy_watch.as_ref().filter(|_| portal.prepared.is_query());
+            if matches!(&run, Run::Fetch(fetching) if fetching.is_execute) {
+                // It was read as a cursor, and has kept its query.
+                run = portal.suspended.take().unwrap_or(Run::None);
+            } else if matches!(run, Run::Query(_)) {
+                portal.policies = watch.cloned().map(PolicyFetch::of_running);
+            } else {
+                portal.policies = PolicyFetch::new(watch, &self.connection)?;
+            }
             (portal.suspended, portal.context) = (Some(run), context);
             sealing::keep_portal(self, &name).await.inspect_err(|_| self.running_portal = Some(name.clone()))?;
         }
@@ -289,6 +298,7 @@ impl Session {
     #[inline]
     fn become_idle(&self) {
         self.connection.cancel.end_transaction(true);
+        self.connection.activity.script.take();
         if self.has_oversized {
             evict_unnamed(self);
         }

@@ -87,13 +87,19 @@ fn attempt_own_plan<'a>(
 /// Waits for a query's first rows, or its end, and keeps them for `fetch`.
 async fn fetch_ahead(session: &mut Session) -> Result<()> {
     session.run = match std::mem::replace(&mut session.run, Run::None) {
-        Run::Query(mut query) => match session.execution().next_batch(&mut query).await? {
-            None => Run::Rows { batches: Kept::default(), tag: Tag::counted("SELECT", 0) },
-            first => {
-                query.put_back(first);
-                Run::Query(query)
+        Run::Query(mut query) => {
+            if session.running_portal.is_some() {
+                // Its row limit is not known yet.
+                query.executor.want(1);
             }
-        },
+            match session.execution().next_batch(&mut query).await? {
+                None => Run::Rows { batches: Kept::default(), tag: Tag::counted("SELECT", 0) },
+                first => {
+                    query.put_back(first);
+                    Run::Query(query)
+                }
+            }
+        }
         there => there,
     };
     Ok(())

@@ -22,6 +22,7 @@ pub(super) async fn adopt(session: &mut Session, cursors: BTreeMap<String, Curso
         let mut portal = Portal::new(Rc::new(prepared.keeping(memory)), Vec::new(), cursor.memory);
         (portal.values, portal.context, portal._usage) = (None, cursor.state.context, cursor.usage);
         (portal.current, portal.passed) = (cursor.locked, Some(cursor.passed));
+        portal.policies = cursor.policies.filter(|_| !cursor.passed.is_at_end);
         portal.suspended = Some(match cursor.query {
             Some(mut query) => {
                 query.deadline = None;

@@ -14,6 +14,7 @@ pub mod locks;
 pub(crate) mod notices;
 pub mod pauses;
 mod pg_dump;
+pub mod policy_watch;
 pub(crate) mod preemptible;
 pub mod replicas;
 pub mod settings;

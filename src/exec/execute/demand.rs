@@ -1,6 +1,6 @@
 //! How many more rows the reader of an operator is certain to take, unless the statement fails.
 //!
-//! It is a lower bound, so an operator may have effects for that many rows ahead of time (`lock_rows.rs`). One is always safe.
+//! It is a lower bound, so an operator may have effects for that many rows ahead of time (`lock_rows.rs`, `row_by_row.rs`). One is always safe.
 
 use super::operator::Operator;
 
@@ -24,6 +24,7 @@ pub(super) fn of_input(operator: &Operator, wanted: u64) -> u64 {
         | Operator::Numbering(_)
         | Operator::Watched(_) => wanted,
         Operator::Lateral(join) if join.is_gate() => wanted,
+        Operator::RowByRow(rows) if rows.follows_demand => wanted,
         Operator::Limit(limit) => limit.rows_needed(wanted),
         Operator::Sort(_) | Operator::TopN(_) | Operator::Aggregate(_) => ALL_ROWS,
         Operator::Stop(_) | Operator::RowByRow(_) => 1,

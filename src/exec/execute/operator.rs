@@ -45,8 +45,9 @@ use crate::{
     sql::{
         expr::{
             Aggregate, Context, Expr,
+            context::Draws,
             function::Function,
-            functions::{locks::locks_or_notifies, routines::calls_routine},
+            functions::{locks::locks_or_notifies, routines::calls_routine, sequences::draws_value},
         },
         plan::{
             Node, Scan,
@@ -199,6 +200,15 @@ fn aggregated_rows(input: Box<Operator>, groups: &[Expr], aggregates: &[Aggregat
     if calls > 1 { RowByRow::over(input) } else { input }
 }
 
+/// An input of an operator. If that draws from a sequence, it gets only the rows that the statement may draw for at once.
+fn paced(input: Operator, reader: &Node, context: &Context) -> Box<Operator> {
+    let is_draw = |part: &Expr| matches!(part, Expr::Call { function, .. } if draws_value(*function));
+    match context.draws != Draws::None && reader.expressions().into_iter().any(|expr| any(expr, &is_draw)) {
+        true => RowByRow::new(Box::new(input), context.draws == Draws::ByDemand),
+        false => Box::new(input),
+    }
+}
+
 /// An input with the types of its columns.
 fn typed(input: Box<Operator>, plan: &Node) -> (Box<Operator>, Vec<DataType>) {
     (input, super::output_types(plan))
@@ -231,7 +241,7 @@ impl Operator {
     }
 
     fn build_one(node: &Node, context: &Context, sources: &mut Leaves) -> Result<Operator> {
-        let mut input = |node: &Node| Operator::build(node, context, sources).map(Box::new);
+        let mut input = |below: &Node| Operator::build(below, context, sources).map(|it| paced(it, node, context));
         Ok(match node {
             Node::Filter { input: below, predicate } => Operator::filter((input(below)?, below), predicate, context),
             Node::Project { input: below, expressions } => {

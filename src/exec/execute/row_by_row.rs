@@ -11,22 +11,30 @@ pub(crate) struct RowByRow {
     input: Box<Operator>,
     batch: Batch,
     row: usize,
+    /// It hands on as many rows at once as its reader is certain to take.
+    pub follows_demand: bool,
 }
 
 impl RowByRow {
     /// The input, one row at a time.
     pub fn over(input: Box<Operator>) -> Box<Operator> {
-        Box::new(Operator::RowByRow(RowByRow { input, batch: Batch::default(), row: 0 }))
+        RowByRow::new(input, false)
+    }
+
+    pub fn new(input: Box<Operator>, follows_demand: bool) -> Box<Operator> {
+        Box::new(Operator::RowByRow(RowByRow { input, batch: Batch::default(), row: 0, follows_demand }))
     }
 
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
+        let wanted = usize::try_from(environment.wanted).unwrap_or(usize::MAX).max(1);
         if self.row >= self.batch.rows {
             match self.input.next(environment)? {
-                Step::Batch(batch) if batch.rows > 1 => (self.batch, self.row) = (batch, 0),
+                Step::Batch(batch) if batch.rows > wanted => (self.batch, self.row) = (batch, 0),
                 other => return Ok(other),
             }
         }
-        self.row += 1;
-        Ok(Step::Batch(self.batch.slice(self.row - 1, 1)))
+        let rows = self.batch.slice(self.row, wanted.min(self.batch.rows - self.row));
+        self.row += rows.rows;
+        Ok(Step::Batch(rows))
     }
 }

@@ -92,6 +92,18 @@ struct ChangedSettings {
     merged: Option<Arc<SessionFacts>>,
 }
 
+/// How far a statement may draw from sequences ahead of the row that it works on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Draws {
+    /// It has nothing to draw ahead.
+    #[default]
+    None,
+    /// For the rows that its reader is certain to take.
+    ByDemand,
+    /// Not at all, because a part of it can read such a sequence.
+    Singly,
+}
+
 /// What evaluation leaves behind; shared by all copies of a context.
 #[derive(Debug, Default)]
 pub struct Effects {
@@ -126,6 +138,7 @@ pub struct Context {
     pub session: Arc<SessionFacts>,
     /// It keeps the settings in `session`, whatever the statement changes.
     pub has_fixed_settings: bool,
+    pub draws: Draws,
     /// `$1` … of the statement, already of the types it was planned with.
     pub parameters: Vec<Value>,
     /// Results of uncorrelated subqueries, and values of the row around a correlated one, by number.
@@ -198,6 +211,7 @@ impl Context {
         Context {
             session,
             has_fixed_settings: false,
+            draws: Draws::None,
             parameters: Vec::new(),
             new_keyspaces: Vec::new(),
             shown_catalog: None,

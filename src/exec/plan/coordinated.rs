@@ -6,7 +6,11 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    sql::expr::{Aggregate, Expr, function::Function, functions::routines::calls_routine},
+    sql::expr::{
+        Aggregate, Expr,
+        function::Function,
+        functions::routines::{called_routine, calls_routine},
+    },
 };
 use std::sync::Arc;
 
@@ -235,6 +239,14 @@ impl SetFunctions {
     /// Whether one of them is a user's routine.
     pub fn has_routine(&self) -> bool {
         self.calls.iter().any(|call| matches!(call.function, SetFunction::Registered(it) if calls_routine(it)))
+    }
+
+    /// The oids of those routines.
+    pub fn routines(&self) -> impl Iterator<Item = u32> {
+        self.calls.iter().filter_map(|call| match call.function {
+            SetFunction::Registered(function) => called_routine(function, &call.arguments),
+            SetFunction::Single => None,
+        })
     }
 
     /// Without ordinality, and without the rows that have no result.

@@ -9,7 +9,7 @@ use crate::{
     sql::expr::{
         Aggregate, Expr,
         function::{self, Volatility},
-        functions::{routines::calls_routine, sequences::draws_value},
+        functions::{routines::calls_routine, sequences::draws_value, subquery::needed_by},
         volatility,
     },
 };
@@ -146,6 +146,14 @@ impl RoutineCalls {
             });
         }
         calls
+    }
+}
+
+/// The subplan whose value an expression is.
+pub fn subplan_of(expr: &Expr) -> Option<usize> {
+    match expr {
+        Expr::Subplan { number, .. } | Expr::Correlated { number, .. } => Some(*number),
+        _ => needed_by(expr),
     }
 }
 

@@ -416,6 +416,69 @@ impl Node {
         }
     }
 
+    /// Its own expressions, without those of its inputs.
+    pub fn expressions(&self) -> Vec<&Expr> {
+        fn of_order(keys: &[SortKey]) -> impl Iterator<Item = &Expr> {
+            keys.iter().map(|key| &key.expression)
+        }
+        fn of_groups<'p>(groups: &'p [Expr], calls: &'p [Aggregate]) -> Vec<&'p Expr> {
+            calls.iter().flat_map(expressions::of_aggregate).chain(groups).collect()
+        }
+        fn of_join<'p>(keys: &'p [(Expr, Expr)], residual: Option<&'p Expr>) -> Vec<&'p Expr> {
+            keys.iter().flat_map(|(left, right)| [left, right]).chain(residual).collect()
+        }
+        match self {
+            Node::Scan(scan) => scan.bounds.iter().flat_map(Bound::values).chain(&scan.filter).collect(),
+            Node::Gather(gather) => match &gather.targets {
+                Targets::PartitionOf(key) => key.iter().collect(),
+                Targets::Matching(pruning) | Targets::InOrder { pruning, .. } => {
+                    pruning.bounds.iter().flat_map(Bound::values).collect()
+                }
+                Targets::All | Targets::Workers => Vec::new(),
+            },
+            Node::Values { rows, .. } => rows.iter().flatten().collect(),
+            Node::Generate { generator, .. } => match generator {
+                Generator::Series { start, stop, step } => vec![start, stop, step],
+                Generator::Unnest(rows) | Generator::Rows(rows) | Generator::WorkTable(rows) => vec![rows],
+                Generator::Domain { rows, .. } => vec![rows],
+            },
+            Node::Filter { predicate, .. } => vec![predicate],
+            Node::Project { expressions, .. } => expressions.iter().collect(),
+            Node::Aggregate { groups, aggregates, .. } => of_groups(groups, aggregates),
+            Node::Sort { keys, .. } | Node::MergeAppend { keys, .. } => of_order(keys).collect(),
+            Node::TopN { keys, limit, .. } => of_order(keys).chain([limit]).collect(),
+            Node::Limit { limit, offset, .. } => limit.iter().chain(offset).collect(),
+            Node::HashJoin { keys, residual, .. } | Node::MergeJoin { keys, residual, .. } => {
+                of_join(keys, residual.as_ref())
+            }
+            Node::LoopJoin { condition, .. } => condition.iter().collect(),
+            Node::Incremental { incremental, .. } => {
+                let grouped = incremental.aggregation.iter().flat_map(|(groups, calls)| of_groups(groups, calls));
+                grouped.chain(of_order(&incremental.keys)).collect()
+            }
+            Node::Sequential { operation, .. } => operation.expressions(),
+            Node::Nested { nesting, .. } => match &**nesting {
+                Nesting::Lateral(lateral) => lateral.keys.iter().collect(),
+                Nesting::Lookup(join) => of_join(&join.keys, join.residual.as_ref()),
+                Nesting::RuntimeFilter(join) => of_join(&join.keys, join.residual.as_ref()),
+                Nesting::Recursive { .. } => Vec::new(),
+            },
+            Node::Exchange(exchange) => exchange.keys.iter().collect(),
+            Node::Virtual { .. } | Node::Past(_) | Node::Distinct { .. } | Node::Append { .. } => Vec::new(),
+            Node::Sample { .. } | Node::Receive(_) | Node::Port(_) => Vec::new(),
+        }
+    }
+
+    /// It and all operators below it.
+    pub fn operators(&self) -> impl Iterator<Item = &Node> {
+        let mut pending = vec![self];
+        std::iter::from_fn(move || {
+            let node = pending.pop()?;
+            pending.extend(node.inputs());
+            Some(node)
+        })
+    }
+
     /// The plan that a dependent join may run in place of its second input.
     pub fn batched(&self) -> Option<&Node> {
         let Node::Nested { nesting, .. } = self else { return None };

@@ -5,7 +5,6 @@
 //! it row by row (`lazy_subquery.rs`). If the operator starts with the statement, the subquery runs before the statement. Otherwise a
 //! *gate* goes above the part of the plan that may not start: a dependent join with one outer row, whose keys run the subqueries.
 
-use super::lazy_subquery::subplan_of;
 use crate::{
     base::{
         types::{DataType, TypeKind},
@@ -21,7 +20,7 @@ use crate::{
         plan::{
             Generator, SubplanRuns,
             coordinated::{Batching, Lateral, Nesting},
-            expressions::{any, change, effects, is_free_of_columns, is_volatile, walk},
+            expressions::{any, change, effects, is_free_of_columns, is_volatile, subplan_of, walk},
             logical::{BoundSubplan, Logical},
         },
     },

@@ -13,27 +13,16 @@ use crate::{
     base::{fiber, ids::TableId},
     error::Result,
     sql::{
-        expr::{
-            Comparison, Expr,
-            functions::subquery::{needed_by, when_needed},
-        },
+        expr::{Comparison, Expr, functions::subquery::when_needed},
         plan::{
             SubplanKind, SubplanRuns,
-            expressions::{BOOL, RoutineCalls, any, change, effects, setting_changes, walk},
+            expressions::{BOOL, RoutineCalls, any, change, effects, setting_changes, subplan_of, walk},
             logical::{BoundSubplan, Logical},
         },
     },
 };
 use sqlparser::ast;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The subplan whose value an expression is.
-pub(crate) fn subplan_of(expr: &Expr) -> Option<usize> {
-    match expr {
-        Expr::Subplan { number, .. } | Expr::Correlated { number, .. } => Some(*number),
-        _ => needed_by(expr),
-    }
-}
 
 fn expressions_of(plan: &Logical) -> impl Iterator<Item = &Expr> {
     plan.operators().flat_map(|(operator, _)| operator.expressions())

@@ -7,7 +7,6 @@ use super::{
     Binder, BoundStatement, Query,
     clauses::{Factor, factor_clauses},
     gate::add_gates,
-    lazy_subquery::subplan_of,
     lock_privileges::need_to_lock,
     policies::restrict_locks,
     scope::Namespace,
@@ -31,7 +30,7 @@ use crate::{
         plan::{
             SortKey, SubplanRuns,
             coordinated::{Nesting, Operation},
-            expressions::{column, columns, is_free_of_columns, is_volatile, move_columns},
+            expressions::{column, columns, is_free_of_columns, is_volatile, move_columns, subplan_of},
             logical::Logical,
         },
     },

@@ -32,6 +32,7 @@ pub(super) mod copy;
 pub mod ddl;
 mod dispatch;
 pub(crate) mod domain;
+pub mod draws;
 mod errors;
 pub(crate) mod expansion;
 mod expression;

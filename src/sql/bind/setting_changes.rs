@@ -204,13 +204,13 @@ fn is_change(lexeme: Lexeme<'_>, before: [&str; 3]) -> bool {
     })
 }
 
-fn identifier(text: &str) -> String {
+pub(super) fn identifier(text: &str) -> String {
     let quoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     quoted.map_or_else(|| text.to_ascii_lowercase(), |name| name.replace("\"\"", "\""))
 }
 
 /// Where a call in the body of a routine may find its function.
-fn schemas_of_call(routine: &Routine, qualifier: Option<&str>, context: &BindContext<'_>) -> Vec<SchemaId> {
+pub(super) fn schemas_of_call(routine: &Routine, qualifier: Option<&str>, context: &BindContext<'_>) -> Vec<SchemaId> {
     let find = |name: &str| context.catalog.resolve_schema(context.database, name).map(|schema| schema.id);
     let own_path = routine.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("search_path"));
     match (qualifier, own_path) {

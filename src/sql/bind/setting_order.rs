@@ -10,7 +10,6 @@
 use super::{
     BindContext,
     gate::{SettingUses, gate, is_constant, preconditions, take_preconditions},
-    lazy_subquery::subplan_of,
     rows::integer_literal,
     setting_changes::{has_changing_expression, shows_change},
     size::check_depth,
@@ -29,16 +28,13 @@ use crate::{
             Expr,
             evaluate::own_volatility,
             function::{Function, Volatility, candidates},
-            functions::{
-                routines::{called_routine, calls_routine},
-                subquery::when_needed,
-            },
+            functions::{routines::calls_routine, subquery::when_needed},
         },
         optimize,
         plan::{
             Generator, JoinKind, SubplanKind, SubplanRuns,
             coordinated::{Nesting, Operation, SetFunction},
-            expressions::{RoutineCalls, any, columns, walk},
+            expressions::{RoutineCalls, any, columns, subplan_of, walk},
             logical::{BoundSubplan, Logical},
         },
     },
@@ -332,14 +328,10 @@ impl Ordering<'_> {
         let reads_row = |part: &Expr| {
             subplan_of(part).is_some_and(|it| matches!(self.subplans[it].runs, SubplanRuns::Slot | SubplanRuns::PerRow))
         };
-        let routines = functions.calls.iter().filter_map(|call| match call.function {
-            SetFunction::Registered(function) => called_routine(function, &call.arguments),
-            SetFunction::Single => None,
-        });
         matches!(**input, Logical::Values { .. })
             && self.is_single(input)
             && !plan.any_expression(&|expr| any(expr, &reads_row))
-            && shows_change(routines, self.context)
+            && shows_change(functions.routines(), self.context)
     }
 
     /// Replaces an item of one row by new slots. Returns the plan that takes the item's turn, which has exactly one row of their values.

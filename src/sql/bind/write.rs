@@ -6,7 +6,6 @@
 use super::{
     Binder, Bound, Query, Returning,
     dispatch::bind_sql,
-    lazy_subquery::subplan_of,
     planning::plan_query,
     policies::restrict_change,
     target::Target,
@@ -24,7 +23,7 @@ use crate::{
         optimize,
         plan::{
             Field, Generator, OnConflict, SubplanKind, SubplanRuns,
-            expressions::walk,
+            expressions::{subplan_of, walk},
             logical::{BoundSubplan, Logical},
             write::{Change, ChangeSource, Conflict, ConflictPrograms, RowProgram},
         },

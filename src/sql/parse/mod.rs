@@ -184,6 +184,11 @@ impl Parsed {
         self.source.text()
     }
 
+    /// The same, to be kept.
+    pub fn script(&self) -> &Arc<Source> {
+        &self.source
+    }
+
     /// The syntax tree.
     pub fn tree(&self) -> &Tree {
         self.tree.as_deref().unwrap_or(&Tree::Empty)

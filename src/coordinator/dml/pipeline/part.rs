@@ -112,6 +112,13 @@ impl Part {
         if !matches!(plan.input, Node::Values { .. }) {
             query = Some(run.open(execution, plan.input, plan.place.is_none()).await?);
         }
+        if let (Some(InsertInput::Query(Some(query))), ChangeSource::Insert) = (&mut query, &change.source)
+            && execution.state.only_locks_until.is_some()
+            && stages[0].takes_single_rows()
+        {
+            // A trigger may change the rows that its input would lock next.
+            query.executor.want(1);
+        }
         let may_repeat = !matches!(change.source, ChangeSource::Insert)
             && !change.rules.is_view
             && may_repeat_rows(plan.input, change.rules.live.len());

@@ -12,17 +12,19 @@ mod hold;
 use super::{
     Execution, multi,
     nested::tables_in_use,
-    plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing, check_types},
+    plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing, check_types, plan_size::plans_of},
     read::may_skip_oracle,
 };
 use crate::{
     base::{boxed::boxed, sqlstate::SqlState, value::Value},
     catalog::Catalog,
-    coordinator::state::{connection::Connection, transaction::visibility::Made},
+    coordinator::state::{connection::Connection, policy_watch::PolicyWatch, transaction::visibility::Made},
     error::{Error, Result},
     kv::closed::ClosedSnapshot,
     sql::{
+        expr::context::Draws,
         plan::{Body, MultiUse, Statement},
+        policy_reads::{PolicyReads, SettingReads},
         utility::Utility,
     },
     txn::Broken,
@@ -44,7 +46,7 @@ impl Deref for Admitted {
 }
 
 impl Admitted {
-    /// The same query, as planned for the [second run](super::host::locking::runs_again_on_fetch) of a cursor.
+    /// The same query, as planned for the [second run](super::host::locking::CursorLocks) of a cursor.
     pub async fn for_fetch(&self, connection: &Connection, plan: &CachedPlan, values: &[Value]) -> Result<Admitted> {
         // Another plan would read as of another time.
         if plan.last().has_open_time() {
@@ -93,6 +95,7 @@ pub struct Admission {
     made: Made,
     catalog: u64,
     multi_use: MultiUse,
+    draws: Draws,
     ends_transaction: bool,
     has_old_clock: bool,
     skips_oracle: bool,
@@ -117,6 +120,12 @@ impl Admission {
     #[inline]
     pub fn multi_use(&self) -> MultiUse {
         self.multi_use
+    }
+
+    /// How it draws from sequences.
+    #[inline]
+    pub fn draws(&self) -> Draws {
+        self.draws
     }
 
     /// Whether it is the last statement of an implicit transaction. If none is open yet, it is the whole transaction.
@@ -196,7 +205,32 @@ pub async fn admit(
         // Before the statement gets its context, so that `now()` is the same in those that follow.
         execution.connection.open_transaction();
     }
+    note_checks(execution, &statement);
     Ok(Admitted(statement))
+}
+
+/// Sets up what the statement must look out for while it runs.
+#[inline]
+fn note_checks(execution: &mut Execution<'_>, statement: &Statement) {
+    let state = &mut *execution.state;
+    state.admission.draws = statement.draws;
+    state.only_locks_until = statement.may_lock_own_changes().then_some(0);
+    state.policy_watch = statement.policy_reads.as_ref().map(|it| PolicyWatch::new(it.clone(), execution.connection));
+    if let Some((policies, routine)) = &state.policy_call {
+        tell_policies(policies, *routine, statement);
+    }
+}
+
+/// Tells policies which settings a statement of their routine reads.
+#[cold]
+fn tell_policies(policies: &PolicyReads, routine: u32, statement: &Statement) {
+    let is_show = matches!(statement.body, Body::Utility(Utility::Show(_)));
+    let mut reads = if is_show { SettingReads::all() } else { SettingReads::default() };
+    plans_of(statement).for_each(|plan| reads.add_plan(plan));
+    if let Body::PointRead(read) = &statement.body {
+        read.key.iter().chain(read.project.iter().flatten()).for_each(|expr| reads.add(expr));
+    }
+    policies.learn(routine, &reads);
 }
 
 /// Waits while a job switches a table of the statement. Gives a plan for the tables as they are then, and holds them.

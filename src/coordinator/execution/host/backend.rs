@@ -83,7 +83,9 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
             text::parse(&address.ip().to_canonical().to_string(), DataType::of(TypeKind::Inet))
         }),
         BackendCall::ClientPort => Ok(client().map_or(Value::Null, |address| Value::Int4(address.port().into()))),
-        BackendCall::Statement => Ok(own().and_then(|own| own.statement_text()).map_or(Value::Null, Value::text)),
+        BackendCall::Statement => Ok(own()
+            .and_then(|own| own.script.borrow().clone())
+            .map_or(Value::Null, |script| Value::text(script.text()))),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     },
     catalog::Table,
     coordinator::{
-        execution::{Execution, admission::clock::before_nested_reads, nested::locks_rows},
+        execution::{Execution, admission::clock::before_nested_reads, nested::may_write, query::kept::spill_limits},
         state::{
             connection::Connection,
             locks::statement_locks::LockId,
@@ -28,7 +28,7 @@ use crate::{
     rpc::calls::Notification,
     sql::{
         expr::{
-            Aggregate, Expr,
+            Expr,
             function::{Volatility, volatility},
             functions::{
                 locks::{Advisory, TransactionCall, locked_table, skips_locked},
@@ -37,14 +37,14 @@ use crate::{
         },
         modify::unique_positions,
         plan::{
-            Body, Generator, Node, SortKey, Statement,
-            coordinated::{Nesting, Operation},
-            expressions::{any, of_aggregate, walk},
+            Body, Field, Node, Statement,
+            coordinated::Operation,
+            expressions::{any, walk},
         },
     },
     txn::ReadView,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 /// As in PostgreSQL, a payload is shorter than this.
 const PAYLOAD_BYTES: usize = 8000;
@@ -153,16 +153,26 @@ pub(super) async fn table_to_lock(
     table.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())
 }
 
-/// For a FETCH that must not lock the rows which its transaction has changed: the statements that may have done that.
+/// For a query that must not lock the rows which its transaction has changed since it began: the statements that may have done that.
 pub(super) fn skips_changes_of(execution: &Execution<'_>) -> Option<Meanwhile> {
+    let state = &*execution.state;
+    if !execution.connection.cursor_rows.is_fetching(state.depth) {
+        let after = state.only_locks_until?.max(state.visibility.command()?.saturating_sub(1));
+        let until = execution.connection.kv()?.statement();
+        return (after < until).then_some(Meanwhile { after, until });
+    }
     let cursor = execution.connection.cursor_rows.skipping_at_lock(execution.state.depth)?;
     let (open, usage) = (execution.connection.transaction.as_ref()?, cursor.usage.get()?);
     cursor.meanwhile(open.kv.statement()).filter(|_| open.pending.cursors.contains(usage))
 }
 
-/// Tells a running cursor that the statement numbers after `before` have changed no row.
+/// Tells the running query that the statement numbers after `before` have changed no row.
 pub(super) fn note_lock_statements(execution: &mut Execution<'_>, before: u32) {
     let last = execution.transaction().statement();
+    let seen = execution.state.visibility.command().map_or(0, |command| command.saturating_sub(1));
+    if let Some(until) = execution.state.only_locks_until.as_mut().filter(|until| (**until).max(seen) == before) {
+        *until = last;
+    }
     execution.connection.cursor_rows.note_lock_statements(execution.state.depth, before, last);
 }
 
@@ -178,15 +188,57 @@ pub fn locks_of(plan: &Node) -> Vec<(TableId, bool)> {
     locks
 }
 
-/// Whether a cursor locks each row only when it is fetched, and leaves the others to other workers. That takes a query that never
-/// has to run again: under READ COMMITTED, SKIP LOCKED also skips the rows that have changed.
-pub fn locks_on_fetch(statement: &Statement, connection: &Connection) -> bool {
-    let Body::Query(plan) = &statement.body else { return false };
-    if connection.settings.level() != Level::ReadCommitted || !locks_rows(statement) || !statement.subplans.is_empty() {
-        return false;
+/// When a cursor, a portal or a loop locks the rows of its query. It skips those that its transaction has changed before their fetch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum CursorLocks {
+    /// It reads and locks all rows at once, while it can still be retried, and keeps their keys.
+    AtOpen,
+    /// The same, but with a limit or with inner locks the rows of that run do not tell what is left after a change. So it runs
+    /// again as it is fetched, and skips a changed row where it would lock it.
+    Twice,
+    /// It has only that second run, because a volatile function would not give the same rows again.
+    OnFetch,
+    /// It leaves the later rows to other workers, and never has to run again: under READ COMMITTED, SKIP LOCKED also skips the rows
+    /// that others have changed.
+    SkippingOnFetch,
+}
+
+impl CursorLocks {
+    pub fn of(statement: &Statement, cursor: &CursorRow, connection: &Connection) -> CursorLocks {
+        let locks = plans_of(statement).first().map(|plan| locks_of(plan)).unwrap_or_default();
+        let only_skips = !locks.is_empty() && locks.iter().all(|(_, skips)| *skips) && statement.subplans.is_empty();
+        let is_volatile = || plans_of(statement).into_iter().flat_map(Node::operators).any(is_volatile_operator);
+        if only_skips && connection.settings.level() == Level::ReadCommitted {
+            CursorLocks::SkippingOnFetch
+        } else if !cursor.has_limit && !cursor.has_inner_locks {
+            CursorLocks::AtOpen
+        } else if may_write(statement) || is_volatile() {
+            CursorLocks::OnFetch
+        } else {
+            CursorLocks::Twice
+        }
     }
-    let locks = locks_of(plan);
-    !locks.is_empty() && locks.iter().all(|(_, skips)| *skips)
+}
+
+/// The current row of a cursor that is about to begin.
+pub fn cursor_row(statement: &Statement, fields: Rc<[Field]>, connection: &Connection) -> Rc<CursorRow> {
+    let spill = (connection.core.shard.scratch().clone(), spill_limits(connection));
+    CursorRow::new(fields, &statement.body, has_inner_locks(statement), spill)
+}
+
+/// A locking clause holds its tables in ROW SHARE mode, even if it finds no row. A row lock does that too, so this is for the
+/// tables in which the statement may lock none. The statement is stale if it has missed what the holder of one has committed.
+pub async fn hold_locked_tables(execution: &mut Execution<'_>, tables: &[TableId]) -> Result<()> {
+    let (catalog, cancel) = (execution.connection.catalog(), execution.connection.cancel.clone());
+    for table in tables.iter().filter_map(|table| catalog.table(*table)) {
+        before_nested_reads(execution).await?;
+        let (timeout, before) = (execution.connection.lock_timeout(), execution.transaction().statement());
+        if !cancel.race(execution.transaction().use_table(table, LockMode::RowShare, timeout)).await? {
+            return Err(crate::txn::stale_snapshot());
+        }
+        note_lock_statements(execution, before);
+    }
+    Ok(())
 }
 
 /// The plan of a query and those of its subqueries.
@@ -206,81 +258,23 @@ pub fn has_inner_locks(statement: &Statement) -> bool {
     plans.iter().map(|plan| locks_of(plan).len()).sum::<usize>() > at_top
 }
 
-/// Whether the query of a cursor runs twice. The first run takes the locks while the statement can still be retried. With inner locks
-/// its result does not tell which row comes from which, so the second run, at FETCH, leaves out those that have changed since. A
-/// query with volatile functions runs only once.
-pub fn runs_again_on_fetch(statement: &Statement) -> bool {
-    let mut pending = plans_of(statement);
-    while let Some(node) = pending.pop() {
-        if is_volatile_operator(node) {
-            return false;
-        }
-        pending.extend(node.inputs());
-    }
-    has_inner_locks(statement) && !crate::coordinator::execution::nested::may_write(statement)
-}
-
-/// Whether an operator, without its inputs, calls a volatile function other than a row lock, or draws a random sample.
+/// Whether an operator may give other rows in a second run, or has effects besides its row locks. The clock hardly chooses rows.
 fn is_volatile_operator(node: &Node) -> bool {
     // The caller looks at the plans of subqueries itself.
     let is_volatile_call = |part: &Expr| {
-        matches!(part, Expr::Call { function, .. } if volatility(*function) == Volatility::Volatile)
+        matches!(part, Expr::Call { function, .. } if volatility(*function) == Volatility::Volatile && !function.reads_clock())
             && locked_table(part).is_none()
             && needed_by(part).is_none()
     };
-    let is_volatile = |expr: &Expr| any(expr, &is_volatile_call);
-    let in_order = |keys: &[SortKey]| keys.iter().any(|key| is_volatile(&key.expression));
-    let in_groups =
-        |groups: &[Expr], calls: &[Aggregate]| calls.iter().flat_map(of_aggregate).chain(groups).any(is_volatile);
-    let in_join = |keys: &[(Expr, Expr)], residual: Option<&Expr>| {
-        keys.iter().flat_map(|(left, right)| [left, right]).chain(residual).any(is_volatile)
-    };
-    match node {
-        Node::Scan(scan) => scan.filter.iter().any(is_volatile),
-        Node::Values { rows, .. } => rows.iter().flatten().any(is_volatile),
-        Node::Generate { generator, .. } => match generator {
-            Generator::Series { start, stop, step } => [start, stop, step].into_iter().any(is_volatile),
-            Generator::Unnest(rows) | Generator::Rows(rows) => is_volatile(rows),
-            Generator::WorkTable(_) | Generator::Domain { .. } => false,
-        },
-        Node::Filter { predicate, .. } => is_volatile(predicate),
-        Node::Project { expressions, .. } => expressions.iter().any(is_volatile),
-        Node::Aggregate { groups, aggregates, .. } => in_groups(groups, aggregates),
-        Node::Sort { keys, .. } | Node::MergeAppend { keys, .. } => in_order(keys),
-        Node::TopN { keys, limit, .. } => in_order(keys) || is_volatile(limit),
-        Node::Limit { limit, offset, .. } => limit.iter().chain(offset).any(is_volatile),
-        Node::HashJoin { keys, residual, .. } | Node::MergeJoin { keys, residual, .. } => {
-            in_join(keys, residual.as_ref())
-        }
-        Node::LoopJoin { condition, .. } => condition.iter().any(is_volatile),
-        Node::Incremental { incremental, .. } => {
-            in_order(&incremental.keys)
-                || incremental.aggregation.iter().any(|(groups, calls)| in_groups(groups, calls))
-        }
-        Node::Sequential { operation, .. } => {
-            matches!(&**operation, Operation::TableSample(sample) if sample.seed.is_none())
-                || operation.expressions().into_iter().any(is_volatile)
-        }
-        Node::Nested { nesting, .. } => match &**nesting {
-            Nesting::Lateral(lateral) => lateral.keys.iter().any(is_volatile),
-            Nesting::Lookup(join) => in_join(&join.keys, join.residual.as_ref()),
-            Nesting::RuntimeFilter(join) => in_join(&join.keys, join.residual.as_ref()),
-            Nesting::Recursive { .. } => false,
-        },
-        Node::Gather(_)
-        | Node::Virtual { .. }
-        | Node::Past(_)
-        | Node::Distinct { .. }
-        | Node::Append { .. }
-        | Node::Sample { .. }
-        | Node::Exchange(_)
-        | Node::Receive(_)
-        | Node::Port(_) => false,
-    }
+    let is_random =
+        |operation: &Operation| matches!(operation, Operation::TableSample(sample) if sample.seed.is_none());
+    matches!(node, Node::Sequential { operation, .. } if is_random(operation))
+        || node.expressions().into_iter().any(|expr| any(expr, &is_volatile_call))
 }
 
 /// Leaves out those of a cursor's next rows that it has locked, and that its transaction has changed or deleted since DECLARE.
 pub async fn without_changed_rows(execution: &mut Execution<'_>, cursor: &CursorRow, rows: Batch) -> Result<Batch> {
+    cursor.load(rows.rows).await?;
     let last = execution.connection.kv().map(|open| open.statement());
     let Some(meanwhile) = last.and_then(|last| cursor.meanwhile(last)) else { return Ok(rows) };
     let (locked, mut is_kept) = (cursor.next_keys(rows.rows), vec![true; rows.rows]);
@@ -294,10 +288,9 @@ pub async fn without_changed_rows(execution: &mut Execution<'_>, cursor: &Cursor
         return Ok(rows);
     }
     if cursor.has_limit {
-        let warning = Error::new(SqlState::WARNING, "rows that the cursor has skipped count toward its LIMIT")
-            .with_detail("The transaction has changed or deleted them after the cursor locked them.")
-            .with_hint("Open the cursor again to get further rows.");
-        execution.connection.warning(warning);
+        // Only one that had to read its rows ahead gets here.
+        return Err(Error::unsupported("changing a row that this cursor has counted toward its LIMIT")
+            .with_hint("Fetch the rows before you change them."));
     }
     cursor.skip(&is_kept);
     Ok(rows.filter(&is_kept))
@@ -310,6 +303,7 @@ pub async fn fetch_for_loop(execution: &mut Execution<'_>, cursor: &CursorRow, r
     if rows > 1
         && let Some(meanwhile) = cursor.meanwhile(last)
     {
+        cursor.load(rows).await?;
         // Few bodies change later rows, and one comparison then spares that of each row.
         let keys = Vec::from_iter(cursor.next_keys(rows).into_iter().map(|(_, key)| key));
         if !keys.is_empty() && !are_unchanged(execution, &keys, meanwhile).await?.contains(&false) {

@@ -87,6 +87,7 @@ pub(super) async fn drive<T, F: Future<Output = Result<T>>>(
     execution: &mut Execution<'_>,
     mut work: Pin<&mut F>,
 ) -> Result<T> {
+    execution.state.check_policies(execution.connection)?;
     loop {
         let step = poll_fn(|context| match host::collect(|| work.as_mut().poll(context)) {
             (Poll::Ready(result), _) => Poll::Ready(ControlFlow::Break(result)),
@@ -101,6 +102,7 @@ pub(super) async fn drive<T, F: Future<Output = Result<T>>>(
         for (call, reply) in requests {
             // An error ends the work here. Inside it, a retry with fewer rows could repeat the effects of earlier calls.
             reply.send(Ok(runtime.serve(execution, call).await?));
+            execution.state.check_policies(execution.connection)?;
         }
         execution.connection.core.shard.env().yield_if_needed().await;
     }

@@ -15,12 +15,13 @@ use super::{
     Execution, StatementState,
     admission::{Admitted, Entry, admit, clock::before_nested_reads},
     host::{
-        locking::{has_inner_locks, locks_of, locks_on_fetch, runs_again_on_fetch},
+        locking::{CursorLocks, cursor_row, has_inner_locks, hold_locked_tables},
         runtime,
     },
     plan::CachedPlan,
     query::{gather::Query, kept::Kept, subplans::statement_context},
     read::{ReadRows, is_read, locking_program, run_program, start_read, try_read},
+    write::hold_table,
 };
 use crate::{
     base::{
@@ -38,6 +39,7 @@ use crate::{
     },
     coordinator::state::{
         connection::Connection,
+        policy_watch::PolicyFetch,
         transaction::{
             cursor_rows::{CursorRow, Passed},
             open_cursors::CursorUse,
@@ -77,7 +79,7 @@ const CALL_BYTES: usize = 96 << 10;
 pub const ALL_ROWS: u64 = u64::MAX;
 /// The same for a routine's cursor, which also needs the keys of the rows that it locks.
 pub const CURSOR_ROWS: u64 = ALL_ROWS - 1;
-/// The same for a FOR loop over a query. Unlike a cursor it never runs twice, so it has no keys if a subquery locks rows.
+/// The same for a FOR loop over a query, which fetches its first row at once.
 pub const LOOP_ROWS: u64 = ALL_ROWS - 2;
 
 /// What a nested statement did.
@@ -158,6 +160,8 @@ pub struct Cursor {
     pub usage: Option<Rc<CursorUse>>,
     /// The rows that a routine's cursor or loop has locked.
     pub locked: Option<Rc<CursorRow>>,
+    /// Set if other statements may run between its rows, and change what its policies read.
+    pub policies: Option<PolicyFetch>,
     /// The rows that a routine has fetched.
     pub passed: Passed,
     /// The charge of a cursor that a routine has opened by name.
@@ -192,13 +196,21 @@ impl Cursor {
         Ok(batch)
     }
 
+    /// Precedes a fetch.
+    #[inline]
+    pub fn check_policies(&mut self, connection: &Connection) -> Result<()> {
+        let Some(policies) = self.policies.as_mut().filter(|_| !self.passed.is_at_end) else { return Ok(()) };
+        policies.check(connection, self.query.is_some())
+    }
+
     /// Reads all rows that are left, so that it needs its transaction no more.
     pub async fn read_ahead(&mut self, execution: &mut Execution<'_>) -> Result<()> {
+        self.check_policies(execution.connection)?;
         let mut batches = Kept::spilling(execution.connection);
         while let Some(batch) = self.next(execution).await? {
             batches.push(batch).await?;
         }
-        self.ready = batches;
+        (self.ready, self.policies) = (batches, None);
         Ok(())
     }
 
@@ -218,7 +230,7 @@ pub async fn next_recorded(
     let interrupted = execution.connection.cursor_rows.resume_recording(cursor, execution.state.depth);
     let next = execution.next_batch(query).await;
     let rows = next.as_ref().ok().and_then(Option::as_ref).map_or(0, |batch| batch.rows);
-    let next = execution.connection.cursor_rows.note_rows(rows).and(next);
+    let next = execution.connection.cursor_rows.note_rows(rows).await.and(next);
     execution.connection.cursor_rows.end_recording(interrupted);
     next
 }
@@ -295,45 +307,16 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
     let starting = async {
         let mut inner = Execution { connection: execution.connection, state: &mut state };
         let statement = admit(&mut inner, plan, &values, Entry::INNER).await?;
-        let locked = needs_keys(&statement, wanted)
-            .then(|| CursorRow::new(Rc::new([]), &statement.body, inner.connection.core.shard.scratch().budget()));
-        let started = match &statement.body {
-            Body::Define(_) | Body::Utility(_) | Body::Explain(_) => {
+        let locked = (matches!(wanted, CURSOR_ROWS | LOOP_ROWS) && locks_rows(&statement))
+            .then(|| cursor_row(&statement, Rc::new([]), inner.connection));
+        let started = match (&statement.body, &locked) {
+            (Body::Define(_) | Body::Utility(_) | Body::Explain(_), _) => {
                 let ready = runtime(&inner)?.command(&mut inner, plan, values).await?;
                 inner.apply_effects().await?;
                 (0, ready, None)
             }
-            Body::Query(_) if locked.is_some() && runs_again_on_fetch(&statement) => {
-                locked.iter().for_each(|cursor| cursor.has_inner_locks.set(true));
-                let wanted = if locks_on_fetch(&statement, inner.connection) { 1 } else { ALL_ROWS };
-                let second = boxed(statement.for_fetch(inner.connection, plan, &values)).await?;
-                run_query(&mut inner, &statement, values.clone(), wanted).await?;
-                start(&mut inner, &second, values).await?
-            }
-            // A schema change can make the first lock stale, and only here can the statement still run again.
-            Body::Query(_) if wanted >= LOOP_ROWS && locks_on_fetch(&statement, inner.connection) => {
-                let (rows, ready, mut query) = start(&mut inner, &statement, values).await?;
-                if let Some(running) = &mut query {
-                    running.executor.want(1);
-                    match next_recorded(&mut inner, running, locked.as_ref()).await? {
-                        None => query = None,
-                        first => running.put_back(first),
-                    }
-                }
-                if query.is_none() {
-                    inner.apply_effects().await?;
-                }
-                (rows, ready, query)
-            }
-            // Its locks are checked against the snapshot that it reads at, so all are taken before that moves.
-            Body::Query(_) if locks_rows(&statement) => {
-                let interrupted = inner.connection.cursor_rows.resume_recording(locked.as_ref(), inner.state.depth);
-                let ran = run_query(&mut inner, &statement, values, wanted).await;
-                inner.connection.cursor_rows.end_recording(interrupted);
-                let (rows, ready) = ran?;
-                inner.apply_effects().await?;
-                (rows, ready, None)
-            }
+            (_, Some(cursor)) => boxed(start_cursor(&mut inner, (plan, &statement), values, (cursor, wanted))).await?,
+            _ if locks_rows(&statement) => lock_all(&mut inner, &statement, values, wanted).await?,
             _ if is_call => (0, run_call(&mut inner, &statement, values).await?, None),
             _ => start(&mut inner, &statement, values).await?,
         };
@@ -342,20 +325,77 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
     let (statement, locked, (rows, ready, mut query)) = with_stack(Box::pin(starting)).await?;
     let certain = if matches!(wanted, ALL_ROWS | LOOP_ROWS) { ALL_ROWS } else { 1 };
     query.iter_mut().for_each(|query| query.executor.want(certain));
-    Ok(Cursor { statement, usage: None, locked, passed: Passed::default(), memory: None, rows, ready, query, state })
+    let is_interleaved = matches!(wanted, CURSOR_ROWS | LOOP_ROWS) && is_read(&statement);
+    let policies = PolicyFetch::new(state.policy_watch.as_ref().filter(|_| is_interleaved), execution.connection)?;
+    let passed = Passed::default();
+    Ok(Cursor { statement, usage: None, locked, policies, passed, memory: None, rows, ready, query, state })
 }
 
-/// Whether the keys of the rows that a statement locks are recorded for its reader.
-#[inline]
-fn needs_keys(statement: &Statement, wanted: u64) -> bool {
-    match (wanted, &statement.body) {
-        (CURSOR_ROWS, _) => locks_rows(statement),
-        // Without SKIP LOCKED a loop may lock any number of rows, and their keys might not fit in memory.
-        (LOOP_ROWS, Body::Query(plan)) => {
-            locks_rows(statement) && locks_of(plan).iter().any(|(_, skips)| *skips) && !has_inner_locks(statement)
+/// The number of a statement's rows so far, those rows, and the query that makes the others.
+type Started = (u64, Kept, Option<Box<Query>>);
+
+/// Runs a query that locks rows. Its locks are checked against the snapshot that it reads at, so all are taken before that moves.
+async fn lock_all(
+    execution: &mut Execution<'_>,
+    statement: &Admitted,
+    values: Vec<Value>,
+    wanted: u64,
+) -> Result<Started> {
+    let (rows, ready) = run_query(execution, statement, values, wanted).await?;
+    execution.apply_effects().await?;
+    Ok((rows, ready, None))
+}
+
+/// Begins the query of a cursor or loop that locks rows.
+async fn start_cursor(
+    execution: &mut Execution<'_>,
+    (plan, statement): (&CachedPlan, &Admitted),
+    values: Vec<Value>,
+    (cursor, wanted): (&Rc<CursorRow>, u64),
+) -> Result<Started> {
+    let locks = CursorLocks::of(statement, cursor, execution.connection);
+    let for_fetch = match locks {
+        CursorLocks::AtOpen => {
+            let interrupted = execution.connection.cursor_rows.resume_recording(Some(cursor), execution.state.depth);
+            let started = lock_all(execution, statement, values, wanted).await;
+            execution.connection.cursor_rows.end_recording(interrupted);
+            return started;
         }
-        _ => false,
+        CursorLocks::SkippingOnFetch => statement.clone(),
+        CursorLocks::Twice | CursorLocks::OnFetch => {
+            boxed(statement.for_fetch(execution.connection, plan, &values)).await?
+        }
+    };
+    if locks == CursorLocks::Twice {
+        execution.state.runs_twice = true;
+        run_query(execution, statement, values.clone(), ALL_ROWS).await?;
+        return start(execution, &for_fetch, values).await;
     }
+    // A schema change can make the first lock stale, and only here can the statement still run again. But a row that is read now
+    // and fetched later could not be skipped any more.
+    if wanted == CURSOR_ROWS && (cursor.has_limit || cursor.has_inner_locks) {
+        let catalog = execution.connection.catalog();
+        for table in statement.locked_tables.iter().filter_map(|table| catalog.table(*table)) {
+            hold_table(execution, table).await?;
+        }
+        return start(execution, &for_fetch, values).await;
+    }
+    if cursor.has_inner_locks {
+        hold_locked_tables(execution, &statement.locked_tables).await?;
+    }
+    let (rows, ready, mut query) = start(execution, &for_fetch, values).await?;
+    if let Some(running) = &mut query {
+        running.executor.want(1);
+        match next_recorded(execution, running, Some(cursor)).await? {
+            None => query = None,
+            first => running.put_back(first),
+        }
+    }
+    if query.is_none() {
+        hold_locked_tables(execution, &statement.locked_tables).await?;
+        execution.apply_effects().await?;
+    }
+    Ok((rows, ready, query))
 }
 
 /// Whether it is a query that locks rows, for which it needs the UPDATE privilege.
@@ -390,6 +430,7 @@ pub fn deeper(execution: &Execution<'_>) -> Result<StatementState> {
         runtime: outer.runtime.clone(),
         visibility: outer.visibility.nested(),
         tables_in_use: outer.tables_in_use.clone(),
+        policy_call: outer.policy_call.clone(),
         outer_micros: outer.outer_micros.or(outer.context.as_ref().map(|context| context.statement_micros)),
         ..StatementState::default()
     })
@@ -428,11 +469,7 @@ pub async fn send_notices(connection: &Connection) -> Result<()> {
     boxed(connection.cancel.race(sending)).await
 }
 
-async fn start(
-    execution: &mut Execution<'_>,
-    statement: &Admitted,
-    values: Vec<Value>,
-) -> Result<(u64, Kept, Option<Box<Query>>)> {
+async fn start(execution: &mut Execution<'_>, statement: &Admitted, values: Vec<Value>) -> Result<Started> {
     if let Poll::Ready(Some(batch)) = try_read(execution, statement, &values) {
         return Ok((batch.rows as u64, if batch.rows > 0 { Kept::of(batch) } else { Kept::default() }, None));
     }
@@ -469,7 +506,15 @@ pub async fn run_query(
         let context = statement_context(execution, statement, values).await?;
         let row = boxed(run_program(execution, program, &context)).await?;
         let row = row.ok_or_else(|| Error::internal("a program that locks a row has given up"))?;
-        return Ok((row.rows as u64, if row.rows > 0 { Kept::of(row) } else { Kept::default() }));
+        if row.rows == 0 {
+            boxed(hold_locked_tables(execution, &statement.locked_tables)).await?;
+        }
+        return Ok((row.rows as u64, Kept::of(row)));
+    }
+    // A subquery without rows may make the query fail, so it cannot wait for the end.
+    let holds_first = !statement.locked_tables.is_empty() && has_inner_locks(statement);
+    if holds_first {
+        boxed(hold_locked_tables(execution, &statement.locked_tables)).await?;
     }
     let (mut rows, mut batches, query) = start(execution, statement, values).await?;
     if let Some(mut query) = query {
@@ -482,11 +527,14 @@ pub async fn run_query(
             query.executor.want(wanted - rows);
             let Some(batch) = execution.next_batch(&mut query).await? else { break };
             if is_recorded {
-                execution.connection.cursor_rows.note_rows(batch.rows)?;
+                execution.connection.cursor_rows.note_rows(batch.rows).await?;
             }
             rows += batch.rows as u64;
             batches.push(batch).await?;
         }
+    }
+    if rows == 0 && !holds_first && !statement.locked_tables.is_empty() {
+        boxed(hold_locked_tables(execution, &statement.locked_tables)).await?;
     }
     Ok((rows, batches))
 }

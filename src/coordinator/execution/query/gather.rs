@@ -10,6 +10,7 @@ use super::{
     inner_plan::{InnerPlan, Parent, without_with_rows},
     merging::Merging,
     past::PastFeed,
+    policy_scans::PolicyScans,
     reroute::{MapSearches, reroute},
     rounds::Rounds,
     starter::{FragmentStarter, is_multi, read_directly, reread},
@@ -49,7 +50,7 @@ use crate::{
             merge::Merge,
         },
         expr::Context,
-        plan::{Gather, Node, Targets, exchange::has_exchange},
+        plan::{Gather, Node, exchange::has_exchange},
         routing::{self, OrderedTargets, Target},
     },
     txn::{ReadView, Snapshot, is_misrouted},
@@ -78,7 +79,10 @@ pub struct Query {
     /// Keeps what the query reads from being collected.
     pub(crate) snapshot: Option<Rc<Snapshot>>,
     pub(crate) visibility: QueryVisibility,
+    pub(crate) policies: Option<Box<PolicyScans>>,
     started: bool,
+    /// It reads one tablet after the other, so that another run at its snapshot gives the rows in the same order.
+    pub(crate) is_serial: bool,
     pub in_background: bool,
     /// No transaction needs to repeat its reads, so it may send them to other tablets than it has recorded (`reroute.rs`).
     pub follows_moves: bool,
@@ -213,7 +217,9 @@ impl Query {
             is_admitted: false,
             snapshot,
             visibility: QueryVisibility::default(),
+            policies: None,
             started: false,
+            is_serial: false,
             in_background: false,
             follows_moves: false,
             reads_directly: false,
@@ -301,18 +307,23 @@ impl Query {
                     // A plan may need nothing that is waited for: others get their turn, and a cancel request is seen.
                     core.shard.env().yield_if_needed().await;
                     if batch.rows > 0 {
+                        self.policies.iter_mut().for_each(|policies| policies.note_rows());
                         // It is there a second time in the form that it is sent in.
                         self.held.change(QUERY_BYTES + 2 * batch.bytes());
                         return Ok(Some(batch));
                     }
                 }
-                Step::Done => return self.note_seen(core).await.map(|()| None),
+                Step::Done => {
+                    self.policies.iter_mut().for_each(|policies| policies.end());
+                    return self.note_seen(core).await.map(|()| None);
+                }
                 Step::Spill => {
                     self.scratch.carry_out(&mut self.executor).await?;
                     core.shard.env().yield_if_needed().await;
                 }
                 Step::Need(source) => {
                     let began = self.executor.is_watched().then(|| core.shard.env().now());
+                    self.policies.iter_mut().try_for_each(|policies| policies.begin(source))?;
                     self.start(source..source + 1, core).await?;
                     if let Feed::Row(row) = &self.feeds[source] {
                         let batches = boxed(row.run(core, &self.access, &self.context)).await?;
@@ -328,6 +339,7 @@ impl Query {
                     if let Some(began) = began {
                         self.executor.add_time(source, core.shard.env().now().saturating_sub(began));
                     }
+                    self.policies.iter_mut().for_each(|policies| policies.note_fed(source, batch.is_some()));
                     self.executor.feed(source, batch)?;
                     core.shard.env().yield_if_needed().await;
                 }
@@ -366,6 +378,7 @@ impl Query {
             deadline: self.deadline,
             clock: self.clock.clone(),
             recorder: self.recorder.clone(),
+            policy_watch: self.policies.as_ref().map(|policies| policies.watch.clone()),
         });
         match (&mut self.feeds[source], self.executor.asked(source)) {
             (Feed::Staged(staged), _) => boxed(staged.next(&parent, core)).await,
@@ -487,12 +500,16 @@ impl Query {
             let feeds = self.feeds.iter_mut().zip(self.executor.sources()).skip(sources.start).take(sources.len());
             read_directly(&core.shard, feeds, (&self.fragment_context, self.view)).await;
         }
+        let is_serial = self.is_serial;
         let (starter, feeds, _) = self.exchanges(core);
         for feed in feeds.iter_mut().skip(sources.start).take(sources.len()) {
             let Feed::Waiting { plan, targets, merge } = feed else { continue };
             let mut targets = std::mem::take(targets);
-            let is_unbounded = merge.is_none() && !starter.watched && !sends_few_rows(plan);
-            if is_unbounded && targets.len() > 1 && core.shard.scratch().budget().has_many_results() {
+            let is_unbounded = !starter.watched && !sends_few_rows(plan);
+            if merge.is_none()
+                && targets.len() > 1
+                && (is_serial || is_unbounded && core.shard.scratch().budget().has_many_results())
+            {
                 // This core's own rows come first: they need no window.
                 targets.sort_by_key(|target| core.shard.router().local_core(target.tablet) != Some(core.shard.id()));
                 *feed = Feed::Serial { plan: plan.clone(), stream: None, later: Later::Listed(targets.into_iter()) };
@@ -517,71 +534,6 @@ fn sends_few_rows(plan: &Node) -> bool {
     matches!(plan, Node::Aggregate { .. } | Node::TopN { .. } | Node::Limit { .. } | Node::Sample { .. })
 }
 
-impl Feed {
-    /// An exchange whose partitions are chosen, and none of whose fragments has started.
-    fn exchange(gather: &Gather, catalog: &Catalog, context: &Context) -> Result<Feed> {
-        let plan = gather.input.clone();
-        let Targets::InOrder { pruning, reverse } = &gather.targets else {
-            return Ok(Feed::Waiting {
-                plan,
-                targets: targets_of(gather, catalog, context)?,
-                merge: gather.merge.clone(),
-            });
-        };
-        let targets = OrderedTargets::new(pruning, *reverse, keyspace_of(gather, catalog)?.clone(), context);
-        Ok(Feed::Serial { plan, stream: None, later: Later::InOrder(targets) })
-    }
-
-    /// The fragments that were started.
-    fn streams(&self) -> &[FragmentStream] {
-        match self {
-            Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams,
-            Feed::Serial { stream, .. } => stream.as_slice(),
-            Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::View(_) => &[],
-            // These run queries of their own.
-            Feed::Subquery(_) | Feed::Inner(_) | Feed::Past(_) | Feed::Staged(_) | Feed::Rounds(_) => &[],
-        }
-    }
-
-    /// The next rows; notes in `measured` what the fragments did that have ended.
-    async fn next(
-        &mut self,
-        starter: &FragmentStarter<'_>,
-        mut measured: Option<&mut Measurements>,
-    ) -> Result<Option<Batch>> {
-        match self {
-            Feed::Waiting { .. }
-            | Feed::Row(_)
-            | Feed::View(_)
-            | Feed::Subquery(_)
-            | Feed::Inner(_)
-            | Feed::Past(_)
-            | Feed::Rounds(_)
-            | Feed::Staged(_) => Err(Error::internal("a source was read before it was started")),
-            Feed::Ready(batches) => Ok(batches.pop_front()),
-            Feed::Merge(merge) => merge.next(starter.shard.scratch().budget().batch_bytes(), measured).await,
-            Feed::Serial { plan, stream, later } => loop {
-                if let Some(running) = stream {
-                    if let Some(batch) = running.next().await? {
-                        return Ok(Some(batch));
-                    }
-                    note(running, measured.as_deref_mut());
-                    *stream = None;
-                }
-                let Some(target) = later.next() else { return Ok(None) };
-                *stream = boxed(starter.start_all(plan, vec![target])).await?.pop();
-            },
-            Feed::Streams(streams) => {
-                let batch = FragmentStream::next_of(streams).await?;
-                if batch.is_none() {
-                    streams.drain(..).for_each(|mut ended| note(&mut ended, measured.as_deref_mut()));
-                }
-                Ok(batch)
-            }
-        }
-    }
-}
-
 /// Adds what an ended fragment did.
 pub(crate) fn note(stream: &mut FragmentStream, measured: Option<&mut Measurements>) {
     if let Some(measured) = measured {
@@ -594,7 +546,7 @@ pub fn targets_of(gather: &Gather, catalog: &Catalog, context: &Context) -> Resu
     routing::targets(gather, keyspace_of(gather, catalog)?, context)
 }
 
-fn keyspace_of<'c>(gather: &Gather, catalog: &'c Catalog) -> Result<&'c Arc<Keyspace>> {
+pub(super) fn keyspace_of<'c>(gather: &Gather, catalog: &'c Catalog) -> Result<&'c Arc<Keyspace>> {
     let scan = sql::plan::first_scan(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
     catalog.keyspace(scan.keyspace()).ok_or_else(|| Error::internal("a table without a keyspace"))
 }

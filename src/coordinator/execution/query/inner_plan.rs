@@ -4,6 +4,7 @@
 use super::{
     batched::may_be_spurious,
     gather::{Place, Query},
+    policy_scans::PolicyScans,
 };
 use crate::{
     base::{batch::Batch, boxed::boxed, value::Value},
@@ -12,7 +13,7 @@ use crate::{
             admission::followers::Followers,
             program::term::{self, Iterations},
         },
-        state::{replicas::ReplicaAccess, shared::Core},
+        state::{policy_watch::PolicyWatch, replicas::ReplicaAccess, shared::Core},
     },
     error::{Error, Result},
     kv::InnerReads,
@@ -39,6 +40,7 @@ pub struct Parent {
     /// Set under EXPLAIN ANALYZE.
     pub clock: Option<Clock>,
     pub recorder: Option<InnerReads>,
+    pub policy_watch: Option<Rc<PolicyWatch>>,
 }
 
 impl Parent {
@@ -70,6 +72,7 @@ impl Parent {
             query.fragment_context = context.with_current_settings(query.fragment_context.has_fixed_settings);
         }
         (query.in_background, query.deadline) = (self.in_background, self.deadline);
+        query.policies = PolicyScans::new(self.policy_watch.as_ref(), plan, &query.executor)?;
         query.followers.clone_from(&self.followers);
         (query.follows_moves, query.reads_directly) = (self.follows_moves, self.reads_directly);
         if let Some(recorder) = self.recorder.as_ref().filter(|recorder| recorder.is_recording()) {

@@ -7,7 +7,7 @@ use crate::{
     fragment::scratch::{RowStore, SpillLimits},
     sql::{
         execute::memory::{Budget, Held},
-        expr::{Context, Expr, is_too_much, project_at_once},
+        expr::{Context, Expr, context::Draws, is_too_much, project_at_once},
     },
 };
 use std::{collections::VecDeque, task::Poll};
@@ -147,6 +147,9 @@ impl<'b> Projection<'b> {
     ) -> Result<Option<Batch>> {
         if self.done == self.input.rows {
             return Ok(None);
+        }
+        if context.draws == Draws::Singly {
+            self.rows_at_once = 1;
         }
         // The retries are inside the evaluation, so that the error of a routine is not mistaken for long values.
         execution.evaluate_for(expressions, || self.project(expressions, context)).await.map(Some)

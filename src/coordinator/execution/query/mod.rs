@@ -2,11 +2,13 @@
 
 pub mod batched;
 pub mod explain;
+mod feed;
 pub mod gather;
 pub mod inner_plan;
 pub mod kept;
 pub mod merging;
 pub mod past;
+pub mod policy_scans;
 pub mod reroute;
 pub mod rounds;
 pub mod short;

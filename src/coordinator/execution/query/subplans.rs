@@ -138,6 +138,7 @@ async fn run_once_at(
     } else {
         execution.hosted(value_of(&mut query, subplan.kind, &core, context)).await?
     };
+    execution.state.policy_watch.iter().for_each(|watch| watch.note_subplan(number));
     if let Some(watch) = &mut execution.state.watch {
         let measured = cancel.race(async { Ok(query.measurements(&mut watch.subplans).await) }).await?;
         watch.subplans.insert(number, measured);

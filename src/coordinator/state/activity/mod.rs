@@ -17,7 +17,7 @@ use crate::{
     catalog::Catalog,
     env::Env,
     rpc::activity::{ActivityReport, DatabaseReport, ScanReport, SessionReport, WriteReport},
-    sql::parse::normalize::without_passwords,
+    sql::parse::{SourceText, normalize::without_passwords},
     txn::Counts,
 };
 use statements::{Entry, Statements};
@@ -25,6 +25,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
     rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
@@ -79,6 +80,8 @@ pub struct SessionActivity {
     has_used_transaction: Cell<bool>,
     /// The running statement, or the last one.
     statement: RefCell<Option<Rc<Running>>>,
+    /// The whole text that the client has sent for it, until its transaction ends: `current_query()`.
+    pub script: RefCell<Option<Arc<SourceText>>>,
     /// When it began, on the core's clock.
     began: Cell<Duration>,
     took: Cell<Duration>,
@@ -190,11 +193,6 @@ impl SessionActivity {
         self.client.remote.parse().ok()
     }
 
-    /// The start of the running statement, without passwords.
-    pub fn statement_text(&self) -> Option<String> {
-        self.statement.borrow().as_ref().map(|running| without_passwords(&running.text))
-    }
-
     pub fn is_active(&self) -> bool {
         self.is_active.get()
     }
@@ -266,6 +264,7 @@ impl Activity {
             transaction: Cell::new(None),
             has_used_transaction: Cell::new(true),
             statement: RefCell::new(None),
+            script: RefCell::new(None),
             began: Cell::default(),
             took: Cell::default(),
             is_active: Cell::new(false),

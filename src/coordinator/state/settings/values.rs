@@ -14,6 +14,18 @@ pub struct SettingValues {
 }
 
 impl SettingValues {
+    /// The settings that have another value now, with that value, by their names in lower case.
+    pub fn differences(&self, now: &Settings) -> BTreeMap<String, String> {
+        let mut differences = BTreeMap::new();
+        self.for_each_change(now, |name, value| {
+            let before = self.entries.get(name).map(|entry| entry.value.as_str()).or_else(|| now.initial_value(name));
+            if before.unwrap_or_default() != value {
+                differences.insert(name.to_ascii_lowercase(), value.to_owned());
+            }
+        });
+        differences
+    }
+
     /// Visits the name and the current value of each setting that has changed since.
     pub fn for_each_change(&self, now: &Settings, mut visit: impl FnMut(&str, &str)) {
         let mut show = |name: &str| visit(name, now.value(name).unwrap_or_default());

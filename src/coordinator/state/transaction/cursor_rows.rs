@@ -1,15 +1,16 @@
 //! The rows on which a session's cursors stand, for `WHERE CURRENT OF`.
 //!
-//! A cursor with a locking clause stands on the rows that it has locked, whatever it selects. It has read all of them when it was
-//! declared, and their keys were recorded then. Any other cursor stands on the row whose primary key it selects.
+//! A cursor with a locking clause stands on the rows that it has locked, whatever it selects. Their keys are recorded as its query
+//! makes them, and spill. Any other cursor stands on the row whose primary key it selects.
 
 use super::open_cursors::CursorUse;
 use crate::{
-    base::{batch::Batch, fiber, ids::TableId, sqlstate::SqlState, value::Value},
+    base::{batch::Batch, boxed::boxed, fiber, ids::TableId, sqlstate::SqlState, value::Value},
     catalog::Table,
     error::{Error, Result},
+    fragment::scratch::{RowStore, Scratch, SpillLimits},
     sql::{
-        execute::memory::{Budget, Held},
+        execute::memory::Held,
         expr::functions::locks::locked_table,
         plan::{Body, Field, Node, coordinated::Nesting, expressions::walk},
     },
@@ -35,11 +36,15 @@ pub struct CursorRow {
     /// Whether a LIMIT or OFFSET counts the rows that it locks.
     pub has_limit: bool,
     /// Whether it locks rows below a sort, a join or the like, or in a subquery.
-    pub has_inner_locks: Cell<bool>,
+    pub has_inner_locks: bool,
     current: RefCell<Option<(Vec<Value>, Keys)>>,
-    /// Those of the rows that were not fetched yet.
+    /// Those of the next rows, as far as they are [loaded](CursorRow::load).
     locked: RefCell<VecDeque<Keys>>,
     held: RefCell<Held>,
+    /// Those of the later rows that were made and not fetched yet, and how many these are.
+    later: Cell<Option<RowStore>>,
+    later_rows: Cell<usize>,
+    spill: (Scratch, SpillLimits),
     /// Set once its query has begun.
     pub usage: OnceCell<Rc<CursorUse>>,
     /// From then up to this statement number, the transaction has only taken the cursor's own locks.
@@ -64,7 +69,12 @@ pub enum CurrentRow {
 
 impl CursorRow {
     /// That of a cursor which stands before its first row.
-    pub fn new(fields: Rc<[Field]>, body: &Body, budget: &Budget) -> Rc<CursorRow> {
+    pub fn new(
+        fields: Rc<[Field]>,
+        body: &Body,
+        has_inner_locks: bool,
+        spill: (Scratch, SpillLimits),
+    ) -> Rc<CursorRow> {
         let (locked, has_limit) = if let Body::Query(plan) = body { locked_tables(plan) } else { (Vec::new(), false) };
         let has_locks = !locked.is_empty();
         let tables = match body {
@@ -72,18 +82,19 @@ impl CursorRow {
             Body::Query(plan) if !has_locks => scanned_tables(plan),
             _ => locked,
         };
-        let (current, locked, held) = (RefCell::default(), RefCell::default(), RefCell::new(budget.hold(0)));
-        let (has_inner_locks, usage) = (Cell::new(false), OnceCell::new());
         Rc::new(CursorRow {
             fields,
             tables,
             has_locks,
             has_limit,
             has_inner_locks,
-            current,
-            locked,
-            held,
-            usage,
+            current: RefCell::default(),
+            locked: RefCell::default(),
+            held: RefCell::new(spill.0.budget().hold(0)),
+            later: Cell::new(None),
+            later_rows: Cell::new(0),
+            spill,
+            usage: OnceCell::new(),
             only_locks_until: Cell::new(0),
             fetched_at: Cell::new(None),
         })
@@ -139,6 +150,32 @@ impl CursorRow {
         Ok(CurrentRow::Values(row))
     }
 
+    /// Records the keys of one more row.
+    async fn push(&self, keys: Keys) -> Result<()> {
+        let mut later = self.later.take().unwrap_or_else(|| RowStore::new(&self.spill.0, self.spill.1));
+        let fields = keys.into_iter().flat_map(|(table, key)| [Value::Oid(table.0), Value::bytea(key)]);
+        later.push_value(Value::Record(fields.collect())).await?;
+        self.later.set(Some(later));
+        self.later_rows.update(|rows| rows + 1);
+        Ok(())
+    }
+
+    /// Brings the keys of the next `rows` rows into memory. It must precede their fetch.
+    pub async fn load(&self, rows: usize) -> Result<()> {
+        while self.later_rows.get() > 0 && self.locked.borrow().len() < rows {
+            let lost = || Error::internal("a cursor has lost the keys of its rows");
+            let mut later = self.later.take().ok_or_else(lost)?;
+            let records = boxed(later.pop()).await?.ok_or_else(lost)?;
+            self.later.set(Some(later));
+            self.later_rows.update(|count| count - records.rows);
+            let mut locked = self.locked.borrow_mut();
+            locked.extend(records.columns.iter().flat_map(|column| column.values()).map(keys_of));
+            let bytes = locked.iter().flatten().map(|(_, key)| key.len() + KEY_BYTES).sum();
+            self.held.borrow_mut().change(bytes);
+        }
+        Ok(())
+    }
+
     /// The keys that it has locked for the next `rows` rows, each with the number of its row.
     pub fn next_keys(&self, rows: usize) -> Vec<(usize, Vec<u8>)> {
         let locked = self.locked.borrow();
@@ -165,12 +202,15 @@ impl CursorRow {
         let keys = locked.drain(..passed).next_back().unwrap_or_default();
         *self.current.borrow_mut() = rows.and_then(|rows| Some((rows.row(rows.rows.checked_sub(1)?), keys)));
     }
+}
 
-    /// The client fetches rows by the protocol, which does not tell the cursor's position.
-    pub fn lose_position(&self) {
-        self.current.take();
-        self.locked.take();
-    }
+fn keys_of(record: Value) -> Keys {
+    let Value::Record(fields) = record else { return Keys::new() };
+    let key = |pair: &[Value]| match pair {
+        [Value::Oid(table), Value::Bytea(key)] => Some((TableId(*table), key.to_vec())),
+        _ => None,
+    };
+    fields.chunks(2).filter_map(key).collect()
 }
 
 /// The tables of the locking clause at the top of a plan, and whether there is a limit too.
@@ -248,20 +288,19 @@ pub struct CursorRows {
 }
 
 impl CursorRows {
-    /// Registers a client's cursor. Its locks are recorded until [`CursorRows::end_recording`].
-    pub fn open(&mut self, name: &str, fields: Rc<[Field]>, body: &Body, budget: &Budget) -> Rc<CursorRow> {
+    /// Registers a client's cursor.
+    pub fn open(&mut self, name: &str, row: &Rc<CursorRow>) {
         self.by_name.retain(|_, row| row.strong_count() > 0);
-        let row = CursorRow::new(fields, body, budget);
-        self.by_name.insert(name.to_owned(), Rc::downgrade(&row));
-        self.resume_recording(Some(&row), 0);
-        row
+        self.by_name.insert(name.to_owned(), Rc::downgrade(row));
     }
 
     /// The query that is recorded starts, perhaps not for the first time.
     pub fn restart_recording(&mut self) {
         self.recording.last_locked.clear();
         if let Some(row) = self.recording.row.upgrade() {
-            row.lose_position();
+            row.locked.take();
+            row.later.set(None);
+            row.later_rows.set(0);
             row.held.borrow_mut().change(0);
         }
     }
@@ -281,7 +320,7 @@ impl CursorRows {
     /// The cursor whose query runs at this depth for a FETCH, if it must skip a changed row where it would lock it. Later the row would
     /// have counted toward a limit, or could not be told from the others.
     pub fn skipping_at_lock(&self, depth: u32) -> Option<Rc<CursorRow>> {
-        self.running_at(depth).filter(|row| row.has_limit || row.has_inner_locks.get())
+        self.running_at(depth).filter(|row| row.has_limit || row.has_inner_locks)
     }
 
     /// Whether the query at this depth is that of a FOR loop, whose body runs between the rows of a batch.
@@ -305,9 +344,9 @@ impl CursorRows {
         self.recording.cursor.upgrade().filter(|_| self.recording.depth == depth)
     }
 
-    /// Whether the running query is that of a DECLARE, and not of another portal.
-    pub fn is_declaring(&self) -> bool {
-        self.recording.cursor.upgrade().is_some_and(|row| row.usage.get().is_none())
+    /// Whether the query at this depth runs for a fetch from a cursor, and not to open one.
+    pub fn is_fetching(&self, depth: u32) -> bool {
+        self.running_at(depth).is_some_and(|row| row.usage.get().is_some())
     }
 
     /// The statement at this depth locks a row.
@@ -319,15 +358,16 @@ impl CursorRows {
     }
 
     /// The query that is recorded has produced rows. It produces each right after its locks.
-    pub fn note_rows(&mut self, count: usize) -> Result<()> {
+    pub async fn note_rows(&mut self, count: usize) -> Result<()> {
         let Some(row) = self.recording.row.upgrade() else { return Ok(()) };
         let keys = std::mem::take(&mut self.recording.last_locked);
         // This row was put back, and is known.
-        if count == 1 && keys.is_empty() && !row.locked.borrow().is_empty() {
+        if count == 1 && keys.is_empty() && (row.later_rows.get() > 0 || !row.locked.borrow().is_empty()) {
             return Ok(());
         }
-        row.held.borrow_mut().grow(keys.iter().map(|(_, key)| key.len()).sum::<usize>() + count * KEY_BYTES)?;
-        row.locked.borrow_mut().extend(std::iter::repeat_n(if count == 1 { keys } else { Keys::new() }, count));
+        for keys in std::iter::repeat_n(if count == 1 { keys } else { Keys::new() }, count) {
+            boxed(row.push(keys)).await?;
+        }
         Ok(())
     }
 

@@ -42,6 +42,12 @@ pub fn draws_value(function: Function) -> bool {
     function.entry().is_some_and(|entry| matches!(entry.signature.name, "nextval" | IDENTITY_VALUE))
 }
 
+/// Whether a function shows or sets what has been drawn from a sequence.
+pub fn sees_draws(function: Function) -> bool {
+    let is_named = |name| ENTRIES.iter().any(|entry| entry.signature.name == name);
+    !draws_value(function) && function.entry().is_some_and(|entry| is_named(entry.signature.name))
+}
+
 /// The host call of an expression that is just the next value of a known sequence, as any integer type.
 pub fn plain_draw(expr: &Expr) -> Option<SequenceCall> {
     let drawn = match expr {

@@ -13,8 +13,10 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
+        features::Feature,
         ids::TabletId,
         join::join_all,
+        lock_mode::LockMode,
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -333,7 +335,8 @@ impl Transaction {
     /// Becomes a writer of a table without writing, as one statement. Schema changes wait for the writers on every tablet, so one is
     /// enough to keep them out. False if the snapshot may lack what the holder of a lock of the table has committed: the caller takes
     /// a new one, and later statements need not run again for that lock.
-    pub async fn use_table(&mut self, table: &Table, lock_timeout: Option<Duration>) -> Result<bool> {
+    /// In the mode ROW SHARE it holds the table only as a KEY SHARE lock does.
+    pub async fn use_table(&mut self, table: &Table, mode: LockMode, lock_timeout: Option<Duration>) -> Result<bool> {
         let is_here = |tablet: &TabletId| self.kv.router().tablets().peek(*tablet).is_some();
         let nearest = self.catalog().keyspace(table.keyspace).and_then(|keyspace| {
             let tablets = || keyspace.tablets().map(|it| it.0);
@@ -341,6 +344,8 @@ impl Transaction {
         });
         let used = self.table_use(table).filter(|_| !self.table_locks.is_used(table.id));
         let (Some(tablet), Some(used)) = (nearest, used) else { return Ok(true) };
+        let is_shared = mode == LockMode::RowShare && self.kv.router().is_enabled(Feature::ObjectLocks);
+        let uses = [used].into_iter().chain(is_shared.then(|| TableUse::key_share(table.id))).collect();
         self.begin_statement();
         self.contacted.insert(tablet);
         let call = calls::BufferWrites {
@@ -348,7 +353,7 @@ impl Transaction {
             snapshot: self.view().snapshot,
             statement: self.statement,
             writes: Vec::new(),
-            tables: self.reading_tables(vec![used]),
+            tables: self.reading_tables(uses),
             lock_timeout,
             expected: Expected::Nothing,
         };
@@ -357,7 +362,9 @@ impl Transaction {
             Err(error) if is_conflict(&error) => false,
             Err(error) => return Err(error),
         };
-        self.table_locks.note_use(table.id, self.statement);
+        if !is_shared {
+            self.table_locks.note_use(table.id, self.statement);
+        }
         Ok(is_current)
     }
 

@@ -38,6 +38,7 @@ impl Form for Context {
         let Context {
             session,
             has_fixed_settings: _,
+            draws: _,
             parameters,
             subplans,
             subplan_errors,
@@ -79,6 +80,7 @@ impl Form for Context {
         Ok(Context {
             session: Form::read(from)?,
             has_fixed_settings: false,
+            draws: Default::default(),
             parameters: Form::read(from)?,
             subplans: Form::read(from)?,
             subplan_errors: Form::read(from)?,
