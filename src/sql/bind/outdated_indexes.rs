@@ -96,11 +96,15 @@ fn needs_revision_2(catalog: &Catalog, table: &Table, index: &Index, rules: Opti
     let read =
         index.stored_sql().flat_map(StoredSql::row_columns).filter_map(|id| table.columns.get(usize::from(id.0)));
     let named = index.stored_sql().flat_map(|sql| &sql.meanings().types).filter_map(|it| catalog.type_of_oid(it.oid));
+    let named = Vec::from_iter(named);
+    // A literal takes the collation of the domain that it is cast to.
+    let has_collated_domain = named.iter().any(|it| it.data_type.collation().is_some());
     let passed = routines.iter().flat_map(|routine| &routine.parameters).map(|it| it.declared);
-    let mut types = read.map(|it| it.data_type).chain(named.chain(passed).map(|it| it.data_type));
+    let mut types = read.map(|it| it.data_type).chain(named.into_iter().chain(passed).map(|it| it.data_type));
     own.iter().chain(&bodies).any(is_corrected)
         || bodies.iter().any(has_citext_name) && has("citext")
         || own.iter().chain(&bodies).any(has_dictionary) && has("unaccent")
+        || has_collated_domain
         || types.any(|it| has_inexact_keys(it, catalog))
 }
 
