@@ -14,6 +14,7 @@ use super::{
         expressions::{subplan_of, walk},
         logical::{BoundSubplan, Logical},
     },
+    settings::STYLE_SETTINGS,
 };
 use crate::base::{ids::TableId, limits::CUSTOM_SETTINGS_MAX};
 use std::{
@@ -23,16 +24,6 @@ use std::{
 
 /// The settings that decide who the session is and what names mean.
 const OF_IDENTITY: [&str; 3] = ["role", "session_authorization", "search_path"];
-/// Those that other stable functions and casts may read, besides the thresholds of `pg_trgm`.
-const OF_STYLE: [&str; 7] = [
-    "timezone",
-    "datestyle",
-    "intervalstyle",
-    "extra_float_digits",
-    "bytea_output",
-    "array_nulls",
-    "default_text_search_config",
-];
 
 /// Some settings, and routines that may read further ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,6 +32,7 @@ pub struct SettingReads {
     names: BTreeSet<String>,
     has_all: bool,
     has_identity: bool,
+    /// Those of the style, of text search and of `pg_trgm`, which other stable functions and casts may read.
     has_style: bool,
     routines: BTreeSet<u32>,
 }
@@ -125,7 +117,8 @@ impl SettingReads {
         self.has_all
             || self.names.contains(name)
             || self.has_identity && OF_IDENTITY.contains(&name)
-            || self.has_style && (OF_STYLE.contains(&name) || name.starts_with("pg_trgm."))
+            || self.has_style && STYLE_SETTINGS.iter().any(|it| it.eq_ignore_ascii_case(name))
+            || self.has_style && (name == "default_text_search_config" || name.starts_with("pg_trgm."))
     }
 }
 

@@ -117,9 +117,7 @@ pub(super) async fn declare_cursor(
     portal.current = Some(current);
     session.portals.insert(name, portal);
     let last_in_batch = session.last_in_batch;
-    let begun = begin_portal(session, name, true).await;
-    session.connection.cursor_rows.end_recording(Recording::default());
-    begun?;
+    begin_portal(session, name, true).await?;
     session.last_in_batch = last_in_batch;
     Ok(())
 }

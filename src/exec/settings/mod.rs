@@ -27,3 +27,6 @@ pub use units::time_in;
 
 /// Each of these turns row programs off.
 pub const ROW_PROGRAM_SWITCHES: [&str; 2] = ["distdb.row_programs", "distdb.shortcuts"];
+/// These make up the style in which literals are read. A prepared statement keeps the style of its first plan.
+pub const STYLE_SETTINGS: [&str; 6] =
+    ["bytea_output", "extra_float_digits", "DateStyle", "IntervalStyle", "array_nulls", "TimeZone"];

@@ -173,8 +173,7 @@ impl Query {
         let (watched, context) = (clock.is_some(), context.with_current_settings(false));
         let budget = scratch.budget();
         let executor = Executor::within(node, context.clone(), budget.clone(), clock.clone())?;
-        let held = budget.hold_result(0);
-        let scratch = scratch.file(context.temporary_bytes_max);
+        let (held, scratch) = (budget.hold_result(0), scratch.file(context.temporary_bytes_max));
         let (mut feeds, mut views) = (Vec::new(), ViewScans::default());
         for source in executor.sources() {
             feeds.push(match source {
@@ -196,8 +195,7 @@ impl Query {
                     Feed::Subquery(Box::new(Correlated::new(*number, slots.clone(), types.clone(), &context)?))
                 }
                 Source::Inner { plan, slots, is_tentative, is_gated } => {
-                    let inner = InnerPlan::new(plan.clone(), slots.clone());
-                    Feed::Inner(Box::new(inner.of_source(*is_tentative, *is_gated)))
+                    Feed::Inner(InnerPlan::new(plan.clone(), slots.clone()).of_source(*is_tentative, *is_gated).into())
                 }
                 Source::Past(scan) => Feed::Past(Box::new(PastFeed::new((**scan).clone()))),
                 Source::Scan(_) | Source::Receive(_) => return Err(Error::internal("a scan outside of a fragment")),

@@ -1,5 +1,6 @@
 //! The settings that a plan depends on, in a form that is cheap to compare.
 
+use crate::sql::settings::STYLE_SETTINGS;
 use crate::{base::hash::FixedState, sql::plan::statistics::ExchangeMode};
 use std::hash::{BuildHasher, Hash, Hasher};
 
@@ -13,9 +14,6 @@ const PLAN_SETTINGS: [&str; 7] = [
     "row_security",
     "session_authorization",
 ];
-/// These make up the style in which literals are read. A prepared statement keeps the style of its first plan.
-const STYLE_SETTINGS: [&str; 6] =
-    ["bytea_output", "extra_float_digits", "DateStyle", "IntervalStyle", "array_nulls", "TimeZone"];
 
 /// The values of the settings that the binder and the optimizer read. The parser reads none.
 #[derive(Debug, Default, PartialEq, Eq)]
