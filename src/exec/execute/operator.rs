@@ -204,7 +204,7 @@ fn aggregated_rows(input: Box<Operator>, groups: &[Expr], aggregates: &[Aggregat
 fn paced(input: Operator, reader: &Node, context: &Context) -> Box<Operator> {
     let is_draw = |part: &Expr| matches!(part, Expr::Call { function, .. } if draws_value(*function));
     match context.draws != Draws::None && reader.expressions().into_iter().any(|expr| any(expr, &is_draw)) {
-        true => RowByRow::new(Box::new(input), context.draws == Draws::ByDemand),
+        true => RowByRow::wrap(Box::new(input), context.draws == Draws::ByDemand),
         false => Box::new(input),
     }
 }

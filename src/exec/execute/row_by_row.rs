@@ -18,10 +18,10 @@ pub(crate) struct RowByRow {
 impl RowByRow {
     /// The input, one row at a time.
     pub fn over(input: Box<Operator>) -> Box<Operator> {
-        RowByRow::new(input, false)
+        RowByRow::wrap(input, false)
     }
 
-    pub fn new(input: Box<Operator>, follows_demand: bool) -> Box<Operator> {
+    pub fn wrap(input: Box<Operator>, follows_demand: bool) -> Box<Operator> {
         Box::new(Operator::RowByRow(RowByRow { input, batch: Batch::default(), row: 0, follows_demand }))
     }
 

@@ -21,11 +21,11 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     /// When its last row has passed the operators above it.
-    WithLastRow,
+    LastRow,
     /// With its query. A join may read it before the item that changes a setting.
-    WithQuery,
+    Query,
     /// With its first rows. The select list above it has only one row, so it may choose the tenant for what follows.
-    WithFirstRows,
+    FirstRows,
 }
 
 /// A source of the executor that reads tables under policies.
@@ -54,7 +54,7 @@ impl PolicyScans {
         let (watch, scans, subplans) = (watch.clone(), Vec::new(), BTreeSet::new());
         let mut all = Box::new(PolicyScans { watch, scans, subplans, has_one_row: has_one_row(plan) });
         let mut early = Vec::new();
-        all.add(plan, (End::WithLastRow, false), executor, &mut early);
+        all.add(plan, (End::LastRow, false), executor, &mut early);
         early.into_iter().try_for_each(|source| all.begin(source))?;
         Ok(Some(all))
     }
@@ -70,17 +70,15 @@ impl PolicyScans {
         let above = match node {
             Node::Gather(Gather { input, .. }) => return self.add_source((node, input), end, executor, early),
             Node::Past(past) => return self.add_source((node, &past.plan), end, executor, early),
-            Node::Project { input, .. } if may_change && (takes_one || has_one_row(input)) => {
-                (End::WithFirstRows, false)
-            }
+            Node::Project { input, .. } if may_change && (takes_one || has_one_row(input)) => (End::FirstRows, false),
             Node::Project { .. } => (end, takes_one),
             Node::Limit { limit: Some(limit), .. } => (end, is_one(limit)),
             Node::HashJoin { .. } | Node::LoopJoin { .. } | Node::MergeJoin { .. } | Node::Nested { .. }
-                if !is_gate && end == End::WithLastRow =>
+                if !is_gate && end == End::LastRow =>
             {
-                (End::WithQuery, false)
+                (End::Query, false)
             }
-            _ if may_change && end == End::WithFirstRows => (End::WithLastRow, false),
+            _ if may_change && end == End::FirstRows => (End::LastRow, false),
             _ => (end, false),
         };
         // An inner plan is a query of its own.
@@ -135,7 +133,7 @@ impl PolicyScans {
 
     /// The executor gets rows of a source, or learns that it has no more.
     pub fn note_fed(&mut self, source: usize, has_rows: bool) {
-        let ends = |end: End| end == End::WithFirstRows || end == End::WithLastRow && !has_rows;
+        let ends = |end: End| end == End::FirstRows || end == End::LastRow && !has_rows;
         self.scans.retain(|scan| scan.source != source || !ends(scan.end));
     }
 
