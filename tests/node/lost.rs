@@ -51,7 +51,7 @@ fn an_old_manifest_is_refused_and_the_right_one_can_be_put_back() {
 
 #[test]
 fn a_core_without_its_tree_or_its_log_is_not_taken_for_a_new_one() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let rows = "CREATE TABLE t (a INT8 PRIMARY KEY); INSERT INTO t SELECT n FROM generate_series(1, 100) n";
     node.connect().batch_execute(rows).expect("rows");

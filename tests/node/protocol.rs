@@ -92,7 +92,7 @@ fn rows_are_described_before_they_come() {
 
 #[test]
 fn a_parameter_that_is_compared_with_ctid_takes_a_key_unless_it_is_cast() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let node = folder.start();
     let (mut wire, _) = Wire::open(&node, "");
     wire.query("CREATE TABLE t (k int PRIMARY KEY); INSERT INTO t VALUES (3), (-4)");

@@ -61,7 +61,7 @@ fn check_orders(node: &Node, table: &str, saved: &[String]) {
 
 #[test]
 fn a_table_comes_back_with_all_its_parts() {
-    let folder = Folder::new();
+    let folder = Folder::hashed();
     let (node, files, logical) = (folder.start(), folder.path().join("files"), folder.path().join("logical"));
     rows(&node, SETUP);
     let saved = rows(&node, "SELECT * FROM orders ORDER BY id");

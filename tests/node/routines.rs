@@ -65,7 +65,8 @@ fn no_increment_is_lost(nodes: &[Node]) {
 fn sequences_repeat_no_value_and_functions_lose_no_write() {
     let (plan, mut given) = (Plan::new(), BTreeSet::new());
     let start = |number, more: &[&str]| start_member(&plan, number, more).unwrap_or_else(|log| panic!("{log}"));
-    let mut nodes = vec![start(0, &[])];
+    // `increment` reads and then writes, which is safe only above READ COMMITTED.
+    let mut nodes = vec![start(0, &["--defaults", "distdb"])];
     nodes[0].connect().batch_execute(SCHEMA).unwrap();
     assert!(are_new(&mut given, &draw(&nodes)));
     assert!(given.iter().copied().eq(1..=1000), "the cores of a node leave no gaps");

@@ -99,7 +99,10 @@ fn lose(site: &Site, nodes: &mut Vec<Node>, zone: usize, acknowledged: &mut Vec<
 fn six_nodes_lose_any_zone_and_no_acknowledged_write() {
     let site = Site::new();
     let mut nodes = with_tables(site.start(0..6));
-    run(&nodes[0], "CREATE TABLE IF NOT EXISTS near (id int PRIMARY KEY) WITH (leader_zone = 'b')");
+    run(
+        &nodes[0],
+        "CREATE TABLE IF NOT EXISTS near (id int PRIMARY KEY) WITH (partitioning = 'hash', leader_zone = 'b')",
+    );
     let options = "replication = 'leader', sync_followers = 1, leader_zone = 'a'";
     run(&nodes[0], &format!("CREATE TABLE IF NOT EXISTS followed (id int PRIMARY KEY) WITH ({options})"));
     for tablet in partitions(&nodes[0]) {
