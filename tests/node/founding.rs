@@ -114,7 +114,7 @@ fn a_member_that_has_lost_its_directory_does_not_serve_alone() {
         let refused = refusal(starting(&plan, 0, "exec", flags));
         assert!(refused.contains("has no data") && !data.exists(), "{flags:?}: {refused}");
     }
-    // Whoever is pointed at the others founds nothing, even with an empty node that waits for it.
+    // A node whose --join names only others founds no cluster, even with an empty node that waits for it.
     let both = format!("{own},{other}");
     let http = crate::harness::free_port().to_string();
     let waiting = starting(&plan, 1, "exec", &["--join", &both, "--http-port", &http]);

@@ -50,7 +50,7 @@ pub enum Preset {
 }
 
 impl Preset {
-    /// That of a new server, or a new cluster of them, for which nobody has chosen.
+    /// That of a new server, or a new cluster of them, that is started without `--defaults`.
     pub const OF_SERVERS: Preset = Preset::Scalable;
 
     /// The one that a database or a configuration describes.
@@ -123,7 +123,7 @@ pub struct Locale {
 pub(super) struct DefaultsRow {
     /// What `--defaults` has said, or what a node has assumed without it.
     pub chosen: Option<Preset>,
-    /// Nobody has asked for them, so they yield to the flag while nothing has been created, and to a restored backup's.
+    /// No flag has named them, so they yield to the flag while nothing has been created, and to a restored backup's.
     #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub is_assumed: bool,
 }
@@ -142,7 +142,7 @@ pub enum Choice {
     Given,
     /// Its flag names them, but it joins a running cluster, and so only compares.
     Expected,
-    /// It founds a database, and nobody has chosen.
+    /// It founds a database, and has no flag.
     Assumed,
 }
 

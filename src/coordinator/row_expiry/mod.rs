@@ -89,7 +89,7 @@ async fn run(core: Weak<Core>, clock: Rc<Clock>, is_running: Rc<Cell<bool>>) {
 async fn end(core: &Core) {
     forget_metrics(&core.metrics.registry);
     core.shard.job_troubles().take();
-    // Nobody stores the time from now on, so a later table would take the last one for a stop of the node.
+    // The job stores no time from now on, so a later table would take the last one for a stop of the node.
     let is_unused = !expiry::is_used(&core.shard.catalog()) && !core.stopping.get();
     if is_unused && let Err(error) = expiry_clock::update(core.shard.kv(), &|_| None).await {
         tracing::debug!(%error, "the clock of row expiry stays stored");

@@ -33,7 +33,7 @@ pub(super) struct Mark {
 pub(super) struct Marks(Vec<Mark>);
 
 impl Marks {
-    /// Stores a further mark, and returns all. It must follow the backup's snapshot, so that whoever has the mark has that data.
+    /// Stores a further mark, and returns all. It must follow the backup's snapshot, so that any node with the mark has that data.
     pub async fn add(kv: &Kv, run: u64) -> Result<Marks> {
         let (key, mut stored) = (SystemRows::backup_marks_key(), Marks::default());
         if !kv.router().is_enabled(Feature::CorrectedResults) {
