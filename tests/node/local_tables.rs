@@ -341,8 +341,6 @@ fn types(nodes: &Nodes) {
         assert!(t.compare_and_delete(&row, &columns).await?);
         t.insert(&row, &columns).await?;
         assert_eq!(shown(t.get(&row).await?), expected);
-        let near = [Value::text("glad"), "a".into(), 1.504.into()];
-        assert_eq!([state(t.get(&near).await), state(t.delete(&near).await)], ["22023"; 2]);
         for (text, code) in [("abc", "22001"), ("\0", "22021")] {
             columns[3].1 = text.into();
             assert_eq!(state(t.put(&row, &columns).await), code);

@@ -188,24 +188,8 @@ impl Shape {
         if values.len() > self.key.len() || values.iter().any(Value::is_null) {
             return Err(self.bad_key());
         }
-        let converted = self.key.iter().zip(values).map(|(position, value)| self.key_value(*position, value));
+        let converted = self.key.iter().zip(values).map(|(position, value)| self.stored(*position, value));
         converted.collect::<Result<Vec<_>>>().map(Cow::Owned)
-    }
-
-    /// Fails for a value that its key column would round or cut, because it would then name another row.
-    fn key_value(&self, position: usize, value: &Value) -> Result<Value> {
-        let (stored, column) = (self.stored(position, value)?, &self.table.columns[position]);
-        let encoded = |value: &Value| {
-            let mut key = Vec::new();
-            self.push_key(position, value, &mut key);
-            key
-        };
-        if column.data_type.shown_modifier() >= 0 && encoded(&stored) != encoded(&self.compared(position, value)?) {
-            let message = format!("key column \"{}\" cannot hold this value exactly", column.name);
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-                .with_hint("Give the key with the column's length or precision."));
-        }
-        Ok(stored)
     }
 
     /// The same for a whole primary key.
