@@ -193,8 +193,7 @@ impl Node {
         folder::check(&config)?;
         security::check(&config)?;
         let config = cluster::names::resolve_own(config)?;
-        let is_new = folder::is_new(&config)?;
-        if is_new {
+        if folder::is_new(&config)? {
             cluster::founder::check_empty(&config)?;
         }
         probe(&config)?;
@@ -206,7 +205,7 @@ impl Node {
             if identity.is_migrating {
                 // The migration reads the trees of a single node, as format 1 has laid them out.
                 let single = NodeConfig { cores: identity.shards.into(), pg_port: 0, http_port: 0, ..config.clone() };
-                Node::launch(single, host, is_new, &identity, lock.clone(), &|_| {})?.stop()?;
+                Node::launch(single, host, &identity, lock.clone(), &|_| {})?.stop()?;
                 identity.is_migrating = false;
             }
             let config = config.clone();
@@ -215,9 +214,9 @@ impl Node {
                 layout::prepare(&node, &mut identity, cluster::entry::settings(&config)).await.map(|()| identity)
             })?;
         }
-        match Node::launch(config.clone(), host, is_new, &identity, lock.clone(), launched) {
+        match Node::launch(config.clone(), host, &identity, lock.clone(), launched) {
             Err(refusal) if cluster::entry::join_as_replacement(&config, identity.folder, &refusal) => {
-                Node::launch(config, host, is_new, &identity, lock, launched)
+                Node::launch(config, host, &identity, lock, launched)
             }
             started => started,
         }
@@ -227,7 +226,6 @@ impl Node {
     fn launch(
         wanted: NodeConfig,
         host: Host,
-        is_new: bool,
         folder: &folder::Identity,
         lock: Arc<FolderLock>,
         launched: &dyn Fn(&[Sender<Command>]),
@@ -262,7 +260,7 @@ impl Node {
                 config: NodeConfig { cpus: cpus.clone(), ..config.clone() },
                 cores: cores as u16,
                 is_resizing: folder.target_cores.is_some(),
-                first: first_start(folder, host, is_new && cluster.is_none()),
+                first: first_start(folder, host),
                 directory: folder.folder,
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),
@@ -430,10 +428,10 @@ impl Drop for Node {
     }
 }
 
-fn first_start(folder: &folder::Identity, host: Host, is_new_single: bool) -> serve::FirstStart {
+fn first_start(folder: &folder::Identity, host: Host) -> serve::FirstStart {
     serve::FirstStart {
         is_restored: folder.is_restored,
-        hot_spot_interval: host.hot_spot_interval().filter(|_| is_new_single),
+        hot_spot_interval: host.hot_spot_interval().filter(|_| folder.is_founding && !folder.is_member),
         defaults: folder.is_founding.then(|| host.first_defaults()),
     }
 }

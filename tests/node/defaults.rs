@@ -114,6 +114,16 @@ fn an_interrupted_first_start_gets_the_new_defaults_and_an_empty_node_of_a_relea
 }
 
 #[test]
+fn an_interrupted_first_start_leaves_a_node_that_starts_and_balances_by_load() {
+    let (probed, labelled) = (Folder::new(), Folder::new());
+    fs::create_dir(probed.path().join("data")).unwrap();
+    fs::write(probed.path().join("data/.probe-7"), "").unwrap();
+    for node in [probed.start(), start_labelled(&labelled, "is_founding = true")] {
+        assert_eq!(crate::monitoring::get(&node, "/cluster")["settings"]["hot_spot_interval"], 10);
+    }
+}
+
+#[test]
 fn a_restored_backup_brings_its_defaults_unless_the_flag_has_chosen() {
     let (source, backups) = (Folder::new(), Folder::new());
     let (node, location) = (start_labelled(&source, ""), backups.path().to_str().unwrap());

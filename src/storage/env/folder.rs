@@ -18,6 +18,9 @@ use std::{
 const KERNEL_FILE_SYSTEMS: [(u64, &str); 4] =
     [(0x9FA0, "proc"), (0x6265_6572, "sysfs"), (0x0027_E0EB, "cgroup"), (0x6367_7270, "cgroup2")];
 
+/// How the file begins that tests whether a folder can be written. A process that is killed leaves it behind.
+const PROBE_PREFIX: &str = ".probe-";
+
 /// A path that means the same to programs that were started elsewhere.
 pub fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf())
@@ -34,6 +37,7 @@ pub fn names(folder: &Path) -> io::Result<Option<Vec<String>>> {
     for entry in entries {
         names.push(entry?.file_name().to_string_lossy().into_owned());
     }
+    names.retain(|name| !name.starts_with(PROBE_PREFIX));
     names.sort_unstable();
     Ok(Some(names))
 }
@@ -120,7 +124,7 @@ fn usable(folder: &Path, made: &mut Vec<PathBuf>, needs_room: bool) -> Option<Pr
     if let Err(error) = make(folder, made) {
         return not_made(folder, &error);
     }
-    let probe = folder.join(format!(".probe-{}", std::process::id()));
+    let probe = folder.join(format!("{PROBE_PREFIX}{}", std::process::id()));
     let result = write_directly(&probe);
     // Nothing depends on its removal; the listing of a folder leaves it out.
     let _ = fs::remove_file(&probe);
