@@ -231,6 +231,17 @@ fn pg_dump_has_the_records_if_there_are_any() {
 }
 
 #[test]
+fn a_renamed_pg_dump_has_the_records_and_can_replace_them() {
+    let folder = Folder::new();
+    let node = folder.start();
+    done(psql(&node, "INSERT INTO kv.records VALUES ('greeting', '', 'hello')"));
+    let renamed = format!("postgresql://127.0.0.1:{}/distdb?application_name=nightly", node.pg_port);
+    let script = done(client("pg_dump", &node, &["--clean", "-d", &renamed], ""));
+    done(psql(&node, &format!("UPDATE kv.records SET value = 'later';\n{script}")));
+    assert_eq!(done(psql(&node, "SELECT encode(value, 'escape') FROM kv.records")), "hello\n");
+}
+
+#[test]
 fn psql_and_the_shell_restore_awkward_names_and_types() {
     let folder = Folder::new();
     let node = folder.start();

@@ -34,11 +34,13 @@ pub enum DumpTool {
 impl DumpTool {
     /// `None` for any other client.
     pub fn of(setting: impl Fn(&str) -> Option<String>) -> Option<DumpTool> {
-        match setting("application_name")?.as_str() {
+        let is = |name: &str, value: &str| setting(name).as_deref() == Some(value);
+        match setting("application_name").unwrap_or_default().as_str() {
             "pg_dump" => Some(DumpTool::Dump),
-            "pg_dumpall" if setting(DUMPALL_VERSION).as_deref() == Some("16") => Some(DumpTool::All16),
+            "pg_dumpall" if is(DUMPALL_VERSION, "16") => Some(DumpTool::All16),
             "pg_dumpall" => Some(DumpTool::All15),
-            _ => None,
+            // PGAPPNAME or a URL can give pg_dump another name. It makes these two settings before it reads the catalog.
+            _ => (is("synchronize_seqscans", "off") && is("search_path", "")).then_some(DumpTool::Dump),
         }
     }
 }

@@ -324,6 +324,13 @@ pub async fn remove(
         Ok(oid) => oid,
         Err(error) => return skip_or_fail(execution, error, if_exists),
     };
+    // A script of `pg_dump --clean`, which has no search path, drops the key just before the table. The built-in one cannot lose it.
+    if table.primary_key.as_ref().is_some_and(|key| key.oid == oid)
+        && execution.connection.catalog().is_built_in(table)
+        && execution.connection.settings.get("search_path").is_some_and(|path| path.is_empty())
+    {
+        return Ok(());
+    }
     if let Some(key) = table.foreign_keys.iter().find(|key| key.oid == oid) {
         dml::check_no_pending_events(execution, &*current_table(execution, key.parent)?, "ALTER TABLE")?;
     }
