@@ -317,6 +317,10 @@ fn a_new_table_is_not_guessed() {
         (typed.as_str(), "--no-header", as_loaded.as_str()),
         ("A-1,t\nB-22,f\n", "--no-header", "A-1|t B-22|f"),
         ("Ann,Rome\nBo,Rome\n", "--no-header", "Ann|Rome Bo|Rome"),
+        ("+44 20 7946 0000,Ann\n+49 30 1234,Bo\n", "--no-header", "+44 20 7946 0000|Ann +49 30 1234|Bo"),
+        ("0a1b2c,Ann\nff00e,Bo\n", "--no-header", "0a1b2c|Ann ff00e|Bo"),
+        ("Place,0-17\nRome,5\n", "", "Rome|5"),
+        ("n\tt\n1\ta\\\\b\n\tc\n", "--format copy-text --type n=text", "|c 1|a\\b"),
         ("Name,Mail\nAnn,a@x.org\n", "", "Ann|a@x.org"),
         ("id,n\n1,\"10,100,200\"\n", "--type n=text", "1|10,100,200"),
         ("id,n\n1,555.123.456\n", "--type n=text", "1|555.123.456"),
@@ -338,6 +342,24 @@ fn a_new_table_is_not_guessed() {
         assert_eq!(rows(&mut client, "SELECT * FROM t ORDER BY 1").join(" "), loaded);
         client.batch_execute("DROP TABLE t").unwrap();
     }
+}
+
+#[test]
+fn footers_line_ends_in_values_and_rejects_are_not_misread() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute("CREATE TABLE one (t text); CREATE TABLE two (id int, t text)").unwrap();
+    for (table, data) in [("one", " t \n---\n a\n(1 row)\n\n"), ("two", "1,\"a\r\nb\"\n,\n")] {
+        let output = import(&node, table, "", data);
+        assert!(output.status == 1 && output.err.contains("--format copy-csv"), "{output:?}");
+    }
+    let (file, encoding) = (folder.path().join("rejects"), "--encoding windows-1252");
+    let output = import(&node, "two", &format!("{encoding} --rejects {}", file.display()), b"id,t\nx,Z\xFCrich\n");
+    assert_eq!(output.status, 0, "{output:?}");
+    let corrected = std::fs::read_to_string(&file).unwrap().replace('x', "1");
+    assert_eq!(import(&node, "two", encoding, corrected).status, 0);
+    assert_eq!(rows(&mut client, "SELECT t FROM two"), ["Zürich"]);
 }
 
 #[test]

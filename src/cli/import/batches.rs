@@ -79,7 +79,8 @@ impl<'a> Batches<'a> {
         for number in 1..=load.rows {
             read_again(&mut rows, &mut record)?;
             if number == 1 {
-                self.header.clone_from(&rows.header);
+                // The rejects are UTF-8. A byte order mark keeps the same --encoding from misreading them.
+                self.header = load.options.encoding.map_or("", |_| "\u{feff}").to_owned() + &rows.header;
             }
             let values = match load.layout.check_shape(&record).map(|()| values(load, &record, &mut converter)) {
                 Ok(Err(doubt)) if doubt.state() != BAD_VALUE => return Err(doubt),

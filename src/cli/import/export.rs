@@ -59,7 +59,9 @@ pub fn check(
     let any = |sign| first(sign, true).or(first(sign, false));
     let (has_tabs, has_marks) = (dialect.delimiter == b'\t', any(Sign::NullMark).is_some());
     let is_like_copy = has_marks || (has_tabs || layout.names.len() == 1) && !layout.is_sheet;
-    let is_other = any(Sign::Backslash).or(first(Sign::Empty, false)).is_some() || options.format.is_some();
+    // The numbers of a new table may have been exported from a text column, which can be empty.
+    let empty_number = first(Sign::Empty, false).filter(|_| table.exists);
+    let is_other = any(Sign::Backslash).or(empty_number).is_some() || options.format.is_some();
     // Nearly every spreadsheet has a header and an empty cell.
     let plain = any(Sign::Empty).or(any(Sign::Quoted)).filter(|_| has_marks || !layout.has_header);
     let escape = any(Sign::Escape).filter(|_| is_like_copy || !layout.has_header);
@@ -80,7 +82,8 @@ pub fn check(
         (row, "this blank or header-like row could be a row that a database has exported", export),
     ] {
         let Some(line) = line else { continue };
-        return Err(at_line(line, doubt, format!("If so, give --format {format}. If not, give --tidy.")));
+        let other = "give --tidy for a spreadsheet's file, or the --format of the program that exported it";
+        return Err(at_line(line, doubt, format!("If so, give --format {format}. If not, {other}.")));
     }
     Ok(())
 }

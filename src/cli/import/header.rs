@@ -122,15 +122,15 @@ impl Sample {
         Err(at_line(record.line, format!("cannot tell whether this is a header: {cause}"), hint))
     }
 
-    /// Whether a field of this record comes again in its column, or has the shape of all codes there.
+    /// Whether a field of this record comes again in its column, or is a code like all there, such as a phone number or a hash.
     fn is_like_rows(&self, position: usize) -> bool {
         let record = &self.records[position];
+        let is_code = |text: &str| !is_value(text) && text.chars().all(|c| c.is_ascii_hexdigit() || !c.is_alphabetic());
         record.texts().enumerate().filter(|(_, name)| !name.is_empty()).any(|(field, name)| {
             let rows = self.records[position + 1..].iter().filter(|row| row.text != record.text);
             let below = Vec::from_iter(rows.map(|row| row.field(field).text.trim()).filter(|text| !text.is_empty()));
-            let is_alike =
-                |own: Vec<char>| !below.is_empty() && below.iter().all(|text| shape(text).as_ref() == Some(&own));
-            below.contains(&name) || shape(name).is_some_and(is_alike)
+            let is_alike = |text: &&str| shape(text) == shape(name) || is_code(text) && is_code(name);
+            below.contains(&name) || shape(name).is_some() && !below.is_empty() && below.iter().all(is_alike)
         })
     }
 }

@@ -77,8 +77,9 @@ impl Layout {
         };
         let first_line = first_line + u64::from(announced.is_some());
         let mut layout = Layout::delimited(input, first_line, announced, notes)?;
-        // The console ends its lines like Excel, but quotes all names.
-        layout.is_sheet |= line.trim_end_matches('\n').ends_with('\r') && !line.starts_with('"');
+        // The console ends its lines like Excel, but quotes all names. A line end within quotes is part of a value.
+        let is_outside_quotes = !line.starts_with('"') && line.matches('"').count().is_multiple_of(2);
+        layout.is_sheet |= line.trim_end_matches('\n').ends_with('\r') && is_outside_quotes;
         Ok(layout)
     }
 

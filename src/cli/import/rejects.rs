@@ -18,10 +18,8 @@ impl Rejects {
     pub fn create(path: &Path) -> Result<Rejects> {
         let file = crate::env::private::options().append(true).create(true).open(path).map_err(unwritable)?;
         if file.metadata().map_err(unwritable)?.len() > 0 {
-            return Err(refusal(
-                format!("--rejects: {} exists already", path.display()),
-                "Remove it, or give another name.",
-            ));
+            let message = format!("--rejects: {} exists already", path.display());
+            return Err(refusal(message, "Remove it, or give another name."));
         }
         Ok(Rejects { file, has_rows: false })
     }

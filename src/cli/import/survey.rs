@@ -52,7 +52,12 @@ pub fn run(input: Input, layout: &Layout, columns: &mut [Column], notes: &mut No
         std::mem::swap(&mut last, &mut next);
         count += 1;
     }
-    if count > 1 && layout.dialect.is_some() && !options.is_export() && is_total(&last, columns, &profiles, options)? {
+    let may_have_footer = count > 1 && layout.dialect.is_some() && !options.is_export();
+    let is_row_count = last.text.starts_with('(') && [" row)", " rows)"].iter().any(|it| last.text.ends_with(it));
+    if may_have_footer && is_row_count && layout.names.len() == 1 {
+        let hint = "If so, export the rows again with --csv. If it is a row, give --format copy-csv.";
+        return Err(at_line(last.line, "this could be the end of a table that psql or the shell has printed", hint));
+    } else if may_have_footer && is_total(&last, columns, &profiles, options)? {
         notes.push(format!("left out the totals in line {} (see --totals)", last.line));
         count -= 1;
     } else if count > 0 {
