@@ -520,7 +520,7 @@ impl Core {
         }
         // Sessions of other cores may go on reading and writing here.
         at_work.end().await;
-        control.announce_stop().await;
+        control.announce_stop(|seat| self.shard.kv().owes_notifications(seat)).await;
         // Others learn that this one goes, and do not have to wait until it has been silent for long enough.
         self.shard.router().disconnect().await;
         let closed = self.shard.close().await;

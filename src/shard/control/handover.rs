@@ -368,12 +368,13 @@ impl Handovers {
     }
 
     /// Tells all other nodes to send no more calls here. One that arrived while the connections close would have an unknown outcome.
-    pub async fn announce_stop(&self) {
+    pub async fn announce_stop(&self, is_left_out: impl Fn(Seat) -> bool) {
         let Some(network) = self.router.network().filter(|_| self.carries_transactions()) else { return };
         let (topology, node) = (self.router.topology(), self.router.node());
         let others = topology.members.iter().filter(|(other, _)| **other != node && network.reaches(**other));
         let seats = others
             .flat_map(|(other, member)| (0..member.cores).map(move |core| Seat { node: *other, core: ShardId(core) }));
+        let seats = seats.filter(|seat| !is_left_out(*seat));
         let calls = seats.map(|seat| Box::pin(self.router.call_seat(seat, calls::AnnounceStop { node })));
         if join_all(calls.collect()).await.iter().any(Result::is_ok) {
             self.router.env().sleep(LINGER).await;

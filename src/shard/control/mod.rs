@@ -76,7 +76,7 @@ use crate::{
         ids::TabletId,
     },
     base::{
-        ids::{NodeId, ShardId, StorageId},
+        ids::{NodeId, Seat, ShardId, StorageId},
         time::Timestamp,
     },
     catalog::{Catalog, Delta},
@@ -407,9 +407,10 @@ impl Control {
         })
     }
 
-    /// Directly before the node closes its connections: makes the other nodes send their calls elsewhere.
-    pub async fn announce_stop(&self) {
-        self.0.handovers.announce_stop().await;
+    /// Directly before the node closes its connections: makes the other nodes send their calls elsewhere. A core that is left
+    /// out takes the stop for a failure.
+    pub async fn announce_stop(&self, is_left_out: impl Fn(Seat) -> bool) {
+        self.0.handovers.announce_stop(is_left_out).await;
     }
 
     /// Handles [`calls::RelayEpoch`].

@@ -283,6 +283,7 @@ impl Shard {
             }
             CoreRequest::AnnounceStop(call) => {
                 self.router().avoid(call.node);
+                self.kv().note_stopping_sender(call.node);
                 CoreReply::AnnounceStop(())
             }
             CoreRequest::ReportFullDisk(call) => {

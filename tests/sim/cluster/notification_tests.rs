@@ -58,3 +58,40 @@ fn a_listener_that_may_have_missed_a_notification_is_disconnected() {
         assert_eq!(state(&last), "0", "a death counts once");
     });
 }
+
+#[test]
+fn a_clean_stop_disconnects_only_the_listeners_that_have_missed_a_notification() {
+    with_table_of(Plan { nodes: 3, cores: 2, ..plan(1) }, |Scenario { env, machines, .. }| async move {
+        let (all, seconds) = (&machines.all, Duration::from_secs);
+        let stop = async || {
+            all[0].ask_to_stop();
+            while !all[0].has_ended() {
+                env.sleep(Duration::from_millis(10)).await;
+            }
+            machines.stop(&all[0], false);
+        };
+        env.sleep(BALANCED).await;
+        let (near, far) = (listener(&env, &all[1]).await, listener(&env, &all[2]).await);
+        for (away, expected) in [(seconds(1), "1"), (seconds(20), "2")] {
+            ask(&mut session(&all[0]), "NOTIFY jobs").await.unwrap();
+            stop().await;
+            env.sleep(away).await;
+            machines.start(&all[0]).expect("it starts");
+            env.sleep(BALANCED).await;
+            assert_eq!([state(&near), state(&far)], [expected, expected], "away for {away:?}");
+        }
+
+        cut(&machines, 0, &[2]);
+        env.sleep(seconds(3)).await;
+        ask(&mut session(&all[0]), "NOTIFY jobs").await.unwrap();
+        stop().await;
+        machines.simulation.mend_all();
+        machines.start(&all[0]).expect("it starts");
+        env.sleep(BALANCED).await;
+        assert_eq!([state(&near), state(&far)], ["3", "57P01"]);
+
+        machines.stop(&all[0], true);
+        env.sleep(seconds(12)).await;
+        assert_eq!(state(&near), "57P01", "a clean stop does not cover a later crash");
+    });
+}

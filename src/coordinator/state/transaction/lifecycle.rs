@@ -237,7 +237,7 @@ impl Connection {
         let Some(SessionTransaction { kv, .. }) = self.transaction.take() else {
             return Ok(());
         };
-        let recorded = outcome.map(|_| kv.id().0);
+        let (recorded, promise) = (outcome.map(|_| kv.id().0), self.listening.promise(&actions));
         let committed = kv.commit().await.map_err(|error| match recorded {
             // In autocommit the client has not received the id.
             Some(id) if error.effect() == Effect::Unknown => {
@@ -246,13 +246,14 @@ impl Connection {
             _ => error,
         });
         self.note_commit(&committed);
-        if committed.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
-            self.listening.abandon(&actions);
-        }
         if committed.is_ok()
             && let Some(warning) = self.listening.commit(actions).await
         {
             self.warning(warning);
+        }
+        let is_known = committed.as_ref().err().is_none_or(|error| error.effect() != Effect::Unknown);
+        if let Some(promise) = promise.filter(|_| is_known) {
+            promise.keep();
         }
         self.granted.note_release(0);
         self.advisory.release_since(0).await;

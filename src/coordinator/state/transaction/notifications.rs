@@ -100,6 +100,28 @@ impl PendingActions {
     }
 }
 
+/// The notifications of a transaction that may commit. They count as lost if this is dropped before it is kept.
+pub struct Promise {
+    shard: Shard,
+    is_kept: bool,
+}
+
+impl Promise {
+    /// They were sent, or the transaction has certainly not committed.
+    pub fn keep(mut self) {
+        self.is_kept = true;
+    }
+}
+
+impl Drop for Promise {
+    fn drop(&mut self) {
+        if !self.is_kept {
+            self.shard.kv().lose_notifications();
+        }
+        self.shard.kv().end_notifying();
+    }
+}
+
 /// The channels that a session listens on, until it is dropped.
 pub struct Listening {
     shard: Shard,
@@ -151,11 +173,11 @@ impl Listening {
         Some(Error::new(SqlState::WARNING, format!("the transaction has committed, but {problem}")))
     }
 
-    /// Drops the actions of a transaction whose outcome is unknown.
-    pub fn abandon(&self, pending: &PendingActions) {
-        if pending.0.as_ref().is_some_and(|log| !log.hashes.is_empty()) {
-            self.shard.kv().lose_notifications();
-        }
+    /// Precedes the commit of a transaction. `None` if it has no notifications.
+    pub fn promise(&self, pending: &PendingActions) -> Option<Promise> {
+        pending.0.as_ref().filter(|log| !log.hashes.is_empty())?;
+        self.shard.kv().begin_notifying();
+        Some(Promise { shard: self.shard.clone(), is_kept: false })
     }
 
     /// Returns whether every core has confirmed all of them.
