@@ -49,3 +49,20 @@ fn a_database_in_use_on_another_node_is_dropped_only_by_force() {
     let nodes = start_all(&plan);
     check(&nodes[0], &nodes[1]);
 }
+
+#[test]
+fn a_session_that_has_outlived_its_database_creates_nothing() {
+    let plan = Plan::new();
+    let nodes = start_all(&plan);
+    let client = &mut nodes[0].connect();
+    client.batch_execute("CREATE DATABASE shop").unwrap();
+    let address = format!("host=127.0.0.1 port={} user=distdb dbname=shop", nodes[1].pg_port);
+    let user = &mut Client::connect(&address, NoTls).unwrap();
+    nodes[1].signal("-STOP");
+    // It fails until the node counts as down.
+    let is_dropped = (0..20).any(|_| client.batch_execute("DROP DATABASE IF EXISTS shop").is_ok());
+    nodes[1].signal("-CONT");
+    assert!(is_dropped);
+    assert!((0..20).any(|_| user.batch_execute("SELECT count(*) FROM pg_database").is_ok()));
+    assert_eq!(state(user, "CREATE SCHEMA orphan"), "3D000");
+}

@@ -75,6 +75,7 @@ async fn attempt(
     let define = as_define(&statement)?;
     let (mut before, mut tag) = (execution.connection.catalog(), tag_of(define).to_owned());
     check_not_built_in(define, &execution.connection.catalog())?;
+    schema::require_own_database(execution)?;
     match define {
         Define::Edit(statement) => {
             tag = catalog_edit::run_edit(execution, &**statement, (plan.parameters(), values), nesting).await?;

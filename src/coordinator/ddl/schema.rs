@@ -82,6 +82,17 @@ pub async fn require_unused(execution: &Execution<'_>, name: &str) -> Result<()>
     }
 }
 
+/// DROP DATABASE misses a session whose node is out of reach, or that connects at that moment. Nobody could ever connect to what such a
+/// session creates.
+pub fn require_own_database(execution: &Execution<'_>) -> Result<()> {
+    let connection = &*execution.connection;
+    if connection.catalog().database_by_id(connection.database).is_some() {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::INVALID_CATALOG_NAME, "the database of this session was dropped")
+        .with_hint("Connect again."))
+}
+
 /// The node's own jobs have no address, and the idle sessions of a shard-local handle belong to no call.
 fn is_of_client(session: &SessionReport) -> bool {
     let is_pooled = session.remote == "embedded" && session.application == "shard-local" && session.transaction == 0;
