@@ -30,6 +30,8 @@ const REST_MAX: Duration = Duration::from_secs(3600);
 const TURN: Duration = Duration::from_secs(60);
 /// A row that passes have left without an error for so long is reported.
 const LEFT_MICROS_MAX: i64 = MICROS_PER_MINUTE;
+/// So is a pass that has lost against other transactions for so long. It may take hours to try each row of a locked table.
+const BLOCKED_MAX: Duration = Duration::from_secs(60);
 
 /// What the passes over a table leave for the schedule. Times in microseconds are those of the job's clock.
 #[derive(Default)]
@@ -66,6 +68,7 @@ pub async fn run(core: Rc<Core>, schedule: Rc<Schedule>, table: TableId, progres
             progress: &progress,
             began: core.shard.env().now(),
             useful: Duration::ZERO,
+            blocked: Duration::ZERO,
             has_failed: false,
         };
         let outcome = pass.sweep(now).await;
@@ -83,6 +86,8 @@ struct Pass<'a> {
     began: Duration,
     /// The time of the transactions that have deleted rows, with their pauses.
     useful: Duration,
+    /// The same for those that have lost against others.
+    blocked: Duration,
     has_failed: bool,
 }
 
@@ -136,6 +141,11 @@ impl Pass<'_> {
         let deleted = outcome.map(|counts| counts.iter().map(|(_, count)| count).sum::<u64>());
         if matches!(deleted, Ok(1..)) {
             self.useful += env.now().saturating_sub(began);
+        } else if deleted.as_ref().is_err_and(is_conflict) {
+            self.blocked += env.now().saturating_sub(began);
+            if self.blocked >= BLOCKED_MAX && !self.has_failed {
+                self.progress.trouble.replace(Some(self.stuck()));
+            }
         }
         Ok(deleted)
     }
@@ -150,7 +160,7 @@ impl Pass<'_> {
 
     /// Losing against another transaction is no error. It is reported if it keeps happening.
     fn note_error(&mut self, error: &Error) {
-        if error.state() == SqlState::LOCK_NOT_AVAILABLE || error.state().as_str().starts_with("40") {
+        if is_conflict(error) {
             return;
         }
         self.progress.errors.update(|count| count + 1);
@@ -170,6 +180,12 @@ impl Pass<'_> {
         Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
     }
 
+    fn stuck(&self) -> Error {
+        self.trouble("a lock or a trigger keeps them").with_hint(
+            "End the transaction that locks them or their children, or correct the trigger that returns NULL.",
+        )
+    }
+
     /// Gives the time until the next pass.
     fn finish(mut self, outcome: Result<bool>, now: i64) -> Duration {
         let progress = self.progress;
@@ -187,14 +203,16 @@ impl Pass<'_> {
         let first_left = |since: i64| progress.first_left.get().filter(|first| since <= *first).unwrap_or(now);
         progress.first_left.set(progress.overdue_since.get().map(first_left));
         if !self.has_failed {
-            let is_stuck = progress.first_left.get().is_some_and(|first| now - first >= LEFT_MICROS_MAX);
-            let hint =
-                "End the transaction that locks them or their children, or correct the trigger that returns NULL.";
-            progress.trouble.replace(is_stuck.then(|| self.trouble("a lock or a trigger keeps them").with_hint(hint)));
+            let is_stuck = |first: &i64| now - first >= LEFT_MICROS_MAX || self.blocked >= BLOCKED_MAX;
+            progress.trouble.replace(progress.first_left.get().filter(is_stuck).map(|_| self.stuck()));
             progress.logged.take();
         }
         (self.subject.ttl_length / 10).clamp(INTERVAL_MIN, INTERVAL_MAX).max(rest.min(REST_MAX))
     }
+}
+
+fn is_conflict(error: &Error) -> bool {
+    error.state() == SqlState::LOCK_NOT_AVAILABLE || error.state().as_str().starts_with("40")
 }
 
 fn is_still_referenced(error: &Error) -> bool {

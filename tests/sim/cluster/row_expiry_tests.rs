@@ -342,6 +342,19 @@ fn a_row_that_stays_without_an_error_is_reported() {
     });
 }
 
+#[test]
+fn a_locked_table_is_reported_before_its_pass_ends() {
+    with_meter_of(small(13), SHAPES[0], |meter| async move {
+        // Trying each of these rows takes over ten minutes.
+        meter.setup(&[LIVING[0], "INSERT INTO t SELECT generate_series(1, 4000), now() + interval '1 min'"]).await;
+        let mut holder = meter.session(0, 0);
+        ask(&mut holder, "BEGIN; LOCK TABLE t IN SHARE MODE").await.unwrap();
+        until_troubles(&meter, |it| it.contains("a lock or a trigger keeps them")).await;
+        ask(&mut holder, "COMMIT").await.unwrap();
+        until(&meter, 0, "count(*) < 4000 FROM t").await;
+    });
+}
+
 /// Fills tables, lets the rows of `t` and `u` expire, and asserts what is left before a second pass can have begun.
 fn after_one_pass(script: &'static [&'static str], left: &'static str) {
     for shape in SHAPES {
