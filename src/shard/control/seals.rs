@@ -35,6 +35,7 @@ use crate::{
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
+    pin::pin,
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -153,7 +154,12 @@ impl Seals {
         if self.late.borrow().contains(&target) || matches!(target, Target::Node(node) if self.misses(node)) {
             return None;
         }
-        let reply = self.router.env().timeout(BRIEF_WAIT, self.ask(target, at)).await;
+        // In two halves: if this core stands still during the first, it has the second to read the replies that wait for it.
+        let (env, mut asking) = (self.router.env(), pin!(self.ask(target, at)));
+        let mut reply = env.timeout(BRIEF_WAIT / 2, asking.as_mut()).await;
+        if reply.is_none() {
+            reply = env.timeout(BRIEF_WAIT / 2, asking).await;
+        }
         if reply.is_none() {
             self.late.borrow_mut().insert(target);
         }

@@ -24,6 +24,7 @@ use distdb::{
     transport::Class,
     txn::Broken,
 };
+use futures_lite::future::zip;
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -327,6 +328,24 @@ fn the_tablets_of_a_slow_node_are_refused_until_it_recovers() {
         machines.simulation.set_delay(machines.all[slow].address, Duration::ZERO);
         meter.scenario.env.sleep(3 * SLOW).await;
         assert_all_missing(meter, (oracle, slow), 1000).await;
+    };
+    with_table(THREE, SEALED, |_| {}, test);
+}
+
+#[test]
+fn a_node_that_stands_still_does_not_take_the_others_for_slow() {
+    let test = async |meter: &Meter| {
+        let ([oracle, second, third], machines) = (nodes(meter), &meter.scenario.machines);
+        machines.simulation.set_delay(machines.all[second].address, Duration::from_millis(50));
+        let stall = async {
+            meter.scenario.env.sleep(Duration::from_millis(20)).await;
+            machines.all[oracle].node().unwrap().pause();
+            meter.scenario.env.sleep(SLOW).await;
+            machines.all[oracle].node().unwrap().resume();
+        };
+        let (reader, ()) = zip(Reader::begin(meter, (oracle, 0), Way::Serializable, 0), stall).await;
+        reader.write(meter, third).await;
+        assert_eq!(reader.read(meter, third).await, Read::Missing);
     };
     with_table(THREE, SEALED, |_| {}, test);
 }
