@@ -22,15 +22,19 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// The settings that decide who the session is and what names mean.
-const OF_IDENTITY: [&str; 3] = ["role", "session_authorization", "search_path"];
+/// The settings that decide who the session is.
+const OF_ROLE: [&str; 2] = ["role", "session_authorization"];
 
 /// Some settings, and routines that may read further ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SettingReads {
     /// In lower case.
     names: BTreeSet<String>,
+    /// How the names begin that are computed, as in `current_setting('claim.' || name)`.
+    prefixes: BTreeSet<String>,
     has_all: bool,
+    has_role: bool,
+    /// Those of the role, and `search_path`.
     has_identity: bool,
     /// Those of the style, of text search and of `pg_trgm`, which other stable functions and casts may read.
     has_style: bool,
@@ -50,6 +54,31 @@ fn setting_name(arguments: &[Expr]) -> Option<String> {
     if let Expr::Literal { value, .. } = name { value.as_text().map(str::to_ascii_lowercase) } else { None }
 }
 
+/// The constant with which a computed name begins.
+fn setting_prefix(mut arguments: &[Expr]) -> Option<String> {
+    while let Expr::Call { function: Function::Concatenate, arguments: parts, .. } = arguments.first()? {
+        arguments = parts;
+    }
+    setting_name(arguments)
+}
+
+/// The settings that plans read by name, and do not set themselves.
+fn named_settings<'p>(plans: impl Iterator<Item = &'p Logical>) -> BTreeSet<String> {
+    let (mut names, mut changed) = (BTreeSet::new(), Vec::new());
+    for plan in plans {
+        plan.walk(&mut |part| {
+            let Expr::Call { function, arguments, .. } = part else { return };
+            if function.changes_settings() {
+                changed.extend(setting_name(arguments));
+            } else if own_volatility(part) == Volatility::Stable && is_named(*function, &["current_setting"]) {
+                names.extend(setting_name(arguments));
+            }
+        });
+    }
+    names.retain(|name| !changed.contains(name));
+    names
+}
+
 impl SettingReads {
     /// What a statement may read whose plan does not show that.
     pub fn all() -> SettingReads {
@@ -67,13 +96,15 @@ impl SettingReads {
                 Some(routine) => _ = self.routines.insert(routine),
                 None if is_named(*function, &["current_setting"]) => match setting_name(arguments) {
                     Some(name) => _ = self.names.insert(name),
-                    None => self.has_all = true,
+                    None => match setting_prefix(arguments) {
+                        Some(prefix) => _ = self.prefixes.insert(prefix),
+                        None => self.has_all = true,
+                    },
                 },
                 None if own_volatility(part) != Volatility::Stable || needed_by(part).is_some() => {}
                 None if is_named(*function, &["now", "statement_timestamp"]) => {}
-                None if is_named(*function, &["current_user", "current_schema", "current_schemas"]) => {
-                    self.has_identity = true;
-                }
+                None if is_named(*function, &["current_user"]) => self.has_role = true,
+                None if is_named(*function, &["current_schema", "current_schemas"]) => self.has_identity = true,
                 None => (self.has_style, self.has_identity) = (true, self.has_identity || function.reads_catalog()),
             },
             Expr::Cast { operand, to, .. } if own_volatility(part) == Volatility::Stable => {
@@ -104,19 +135,23 @@ impl SettingReads {
 
     /// Adds all of another.
     pub fn merge(&mut self, other: &SettingReads) {
-        self.has_all |= other.has_all || self.names.len() > CUSTOM_SETTINGS_MAX;
+        self.has_all |= other.has_all || self.names.len() + self.prefixes.len() > CUSTOM_SETTINGS_MAX;
+        self.has_role |= other.has_role;
         self.has_identity |= other.has_identity;
         self.has_style |= other.has_style;
         self.routines.extend(&other.routines);
         if !self.has_all {
             self.names.extend(other.names.iter().cloned());
+            self.prefixes.extend(other.prefixes.iter().cloned());
         }
     }
 
     fn contains(&self, name: &str) -> bool {
         self.has_all
             || self.names.contains(name)
-            || self.has_identity && OF_IDENTITY.contains(&name)
+            || self.prefixes.iter().any(|prefix| name.starts_with(prefix.as_str()))
+            || (self.has_role || self.has_identity) && OF_ROLE.contains(&name)
+            || self.has_identity && name == "search_path"
             || self.has_style && STYLE_SETTINGS.iter().any(|it| it.eq_ignore_ascii_case(name))
             || self.has_style && (name == "default_text_search_config" || name.starts_with("pg_trgm."))
     }
@@ -135,6 +170,8 @@ pub struct PolicyScan {
 #[derive(Debug, Default)]
 pub struct PolicyReads {
     pub scans: Vec<PolicyScan>,
+    /// The settings that a query names anywhere. A cursor takes their values when it is opened, and PostgreSQL at its first fetch.
+    pub of_query: BTreeSet<String>,
     /// What their routines have read in the runs of this plan so far, by oid.
     learned: Mutex<BTreeMap<u32, SettingReads>>,
 }
@@ -175,16 +212,23 @@ impl Found {
 }
 
 impl PolicyReads {
-    /// `None` if no policy of a bound statement reads a setting.
-    pub(super) fn of(root: Option<&Logical>, subplans: &[BoundSubplan]) -> Option<Arc<PolicyReads>> {
-        let mut all = PolicyReads::default();
-        for (operator, _) in root.into_iter().chain(subplans.iter().map(|it| &it.plan)).flat_map(Logical::operators) {
+    /// `None` if no policy of a bound statement reads a setting, and it is no query that names one.
+    pub(super) fn of(
+        root: Option<&Logical>,
+        subplans: &[BoundSubplan],
+        is_secured: bool,
+        is_query: bool,
+    ) -> Option<Arc<PolicyReads>> {
+        let plans = || root.into_iter().chain(subplans.iter().map(|it| &it.plan));
+        let of_query = named_settings(plans().filter(|_| is_query));
+        let mut all = PolicyReads { of_query, ..PolicyReads::default() };
+        for (operator, _) in plans().filter(|_| is_secured).flat_map(Logical::operators) {
             if let Logical::Barrier { input, .. } = operator {
                 all.add_barrier(Found::of(input), subplans);
             }
         }
         all.scans.retain(|scan| !scan.reads.is_empty());
-        (!all.scans.is_empty()).then(|| Arc::new(all))
+        (!all.scans.is_empty() || !all.of_query.is_empty()).then(|| Arc::new(all))
     }
 
     fn add_barrier(&mut self, mut own: Found, subplans: &[BoundSubplan]) {

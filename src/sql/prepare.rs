@@ -55,10 +55,11 @@ pub fn prepare_with_own_rows(
         own.map_or(Ok(()), |own| own_rows::add_to(&mut bound, &mut subplans, own))?;
         let known = &WithCatalog::new(bind);
         let draws = bind::draws::decide(&mut bound, &subplans, bind)?;
+        let is_query = matches!(bound, Bound::Query { .. }) && !dependencies.is_empty();
         let root = bound.plan_mut().map(|plan| &*plan);
         let is_secured =
             |(table, _): &(_, u32)| bind.catalog.table(*table).is_some_and(|it| it.row_security.is_enabled);
-        let policy_reads = dependencies.iter().any(is_secured).then(|| PolicyReads::of(root, &subplans)).flatten();
+        let policy_reads = PolicyReads::of(root, &subplans, dependencies.iter().any(is_secured), is_query);
         let plans = root.into_iter().chain(subplans.iter().map(|subplan| &subplan.plan));
         let locked = if needs.iter().any(Need::is_update) { locked_tables(plans) } else { Vec::new() };
         let (given, mut has_switches) = (bind.state.given.borrow(), false);

@@ -113,7 +113,11 @@ impl RowReader {
 
     /// The next row, as a record.
     pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Typed>> {
-        self.cursor.check_policies(execution.connection)?;
+        // Rows that were made ahead are all of one tenant, so a change after the last of them is harmless.
+        let checks_late = self.cursor.query.is_none() && self.cursor.passed.rows > 0;
+        if !checks_late {
+            self.cursor.check_policies(execution.connection)?;
+        }
         loop {
             while self.batch.as_ref().is_none_or(|batch| self.taken == batch.rows) {
                 let Some(batch) = boxed(self.cursor.next(execution)).await? else {
@@ -121,6 +125,9 @@ impl RowReader {
                     return Ok(None);
                 };
                 self.set_batch(batch);
+            }
+            if checks_late {
+                self.cursor.check_policies(execution.connection)?;
             }
             self.taken += 1;
             if self.cursor.locked.is_none() || boxed(self.is_unchanged(execution)).await? {

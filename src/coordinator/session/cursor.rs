@@ -148,7 +148,7 @@ pub(super) async fn begin_portal(session: &mut Session, name: &str, stays_open: 
     if let Some(current) = &current {
         current.usage.get_or_init(|| note_cursor(&mut session.connection, &prepared.plan().last(), followed));
     }
-    let policies = PolicyFetch::new(session.state.policy_watch.as_ref(), &session.connection)?;
+    let policies = PolicyFetch::at_open(session.state.policy_watch.as_ref(), &session.connection)?;
     if let Some(portal) = session.portals.get_mut(name) {
         (portal.current, portal.policies) = (current, policies);
         (portal.suspended, portal.context) = (Some(run), session.state.context.take());
@@ -375,7 +375,8 @@ pub(super) async fn read_ahead(session: &mut Session, name: &str) -> Result<()> 
     let Some(mut hold) = session.portals.get_mut(name).and_then(|portal| portal.hold.take()) else { return Ok(()) };
     let (mut fetching, mut bytes) = (Fetching::of_all(name, false), 0);
     // The commit ends the local settings that policies may read.
-    let reads_all = hold.sees_own_writes || session.portals.get(name).is_some_and(|portal| portal.policies.is_some());
+    let policies = session.portals.get(name).and_then(|portal| portal.policies.as_ref());
+    let reads_all = hold.sees_own_writes || policies.is_some_and(|it| !it.watch.reads.scans.is_empty());
     while bytes < READ_AHEAD_BYTES || reads_all {
         let Some(batch) = next_rows(session, &mut fetching, usize::MAX).await? else { break };
         bytes += batch.bytes();

@@ -103,6 +103,8 @@ pub struct PolicyFetch {
     pub watch: Rc<PolicyWatch>,
     /// Stands for all scans as long as rows are made ahead of their fetch, which PostgreSQL would read only then.
     ahead: Option<Rc<OpenScan>>,
+    /// The settings at the time when the cursor was opened, until its first fetch.
+    opened: Option<Moment>,
 }
 
 impl PolicyFetch {
@@ -111,12 +113,21 @@ impl PolicyFetch {
         let Some(watch) = watch else { return Ok(None) };
         watch.check(connection)?;
         let ahead = watch.open(watch.reads.scans.iter().map(|scan| &scan.reads), std::iter::empty())?;
-        Ok(Some(PolicyFetch { watch: watch.clone(), ahead: Some(ahead) }))
+        Ok(Some(PolicyFetch { watch: watch.clone(), ahead: Some(ahead), opened: None }))
+    }
+
+    /// The same for a cursor from which nothing was fetched yet.
+    pub fn at_open(watch: Option<&Rc<PolicyWatch>>, connection: &Connection) -> Result<Option<PolicyFetch>> {
+        let mut fetch = PolicyFetch::new(watch, connection)?;
+        if let Some(fetch) = &mut fetch {
+            fetch.opened = Some(fetch.watch.now.borrow().clone());
+        }
+        Ok(fetch)
     }
 
     /// For a query whose scans tell by themselves when they end.
     pub fn of_running(watch: Rc<PolicyWatch>) -> PolicyFetch {
-        PolicyFetch { watch, ahead: None }
+        PolicyFetch { watch, ahead: None, opened: None }
     }
 
     /// Precedes a fetch. With `is_running` the rows come from operators.
@@ -128,6 +139,15 @@ impl PolicyFetch {
         if connection.definer != watch.definer && watch.open.borrow().iter().filter_map(Weak::upgrade).any(reads_role) {
             return Err(changed_under_policy("role"));
         }
+        if let Some(then) = &self.opened {
+            let now = watch.now.borrow();
+            if let Some(name) = watch.reads.of_query.iter().find(|name| then.get(*name) != now.get(*name)) {
+                let message = format!("parameter \"{name}\" has changed since the cursor that reads it was opened");
+                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("Set it before the cursor is opened."));
+            }
+        }
+        self.opened = None;
         self.ahead.take_if(|_| is_running);
         Ok(())
     }

@@ -326,7 +326,7 @@ async fn attempt(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
     let certain = if matches!(wanted, ALL_ROWS | LOOP_ROWS) { ALL_ROWS } else { 1 };
     query.iter_mut().for_each(|query| query.executor.want(certain));
     let is_interleaved = matches!(wanted, CURSOR_ROWS | LOOP_ROWS) && is_read(&statement);
-    let policies = PolicyFetch::new(state.policy_watch.as_ref().filter(|_| is_interleaved), execution.connection)?;
+    let policies = PolicyFetch::at_open(state.policy_watch.as_ref().filter(|_| is_interleaved), execution.connection)?;
     let passed = Passed::default();
     Ok(Cursor { statement, usage: None, locked, policies, passed, memory: None, rows, ready, query, state })
 }
