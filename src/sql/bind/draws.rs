@@ -8,7 +8,7 @@ use super::{
 use crate::{
     base::value::Value,
     catalog::{
-        Relation,
+        Relation, StoredSql,
         routine::Routine,
         trigger::{TriggerEvent, TriggerFiring, TriggerTiming},
     },
@@ -154,6 +154,10 @@ impl SequenceUses {
     /// Whether the text of a routine leaves it possible that it sees a draw. It adds the routines that this one may run.
     fn is_seen_by(&mut self, routine: &Routine, context: &BindContext<'_>) -> bool {
         let (catalog, mut scanner) = (context.catalog, Scanner::new(&routine.body, 0..routine.body.len()));
+        let mut defaults = routine.parameters.iter().filter_map(|parameter| parameter.default.as_ref());
+        if defaults.any(|sql| self.is_seen_in(sql, context)) {
+            return true;
+        }
         // The latest first.
         let mut before = [""; 2];
         while let Ok(Some(lexeme)) = scanner.next() {
@@ -177,19 +181,22 @@ impl SequenceUses {
                 let Some(table) = table else { continue };
                 self.routines.extend(table.triggers.iter().map(|trigger| trigger.function));
                 let of_policies = table.row_security.policies.iter().flat_map(|policy| policy.conditions());
-                for sql in catalog.expressions_of(table.id.0).into_iter().chain(of_policies) {
-                    let (text, meanings) = (sql.text().to_ascii_lowercase(), sql.meanings());
-                    self.routines.extend(meanings.routines.iter().map(|it| it.oid));
-                    if READERS.iter().any(|reader| text.contains(reader))
-                        || meanings.relations.iter().any(|it| catalog.view(it.oid).is_some())
-                        || meanings.uses.iter().any(|on| self.drawn.contains_key(&Some(on.oid)))
-                    {
-                        return true;
-                    }
+                let mut expressions = catalog.expressions_of(table.id.0).into_iter().chain(of_policies);
+                if expressions.any(|sql| self.is_seen_in(sql, context)) {
+                    return true;
                 }
             }
         }
         false
+    }
+
+    /// The same for a stored expression.
+    fn is_seen_in(&mut self, sql: &StoredSql, context: &BindContext<'_>) -> bool {
+        let (text, meanings) = (sql.text().to_ascii_lowercase(), sql.meanings());
+        self.routines.extend(meanings.routines.iter().map(|it| it.oid));
+        READERS.iter().any(|reader| text.contains(reader))
+            || meanings.relations.iter().any(|it| context.catalog.view(it.oid).is_some())
+            || meanings.uses.iter().any(|on| self.drawn.contains_key(&Some(on.oid)))
     }
 }
 

@@ -246,6 +246,21 @@ fn key_column(position: usize) -> Expr {
     column(position, DataType::of(TypeKind::Bytea))
 }
 
+/// Moves row locks below their limits, for a statement that may change a row before it locks it. Such a row must not count.
+pub(super) fn lock_below_limits(plan: &mut Logical) {
+    for input in plan.inputs_mut() {
+        fiber::recurse(|| lock_below_limits(input));
+    }
+    if let Logical::Filter { input, predicate } = plan
+        && predicate.iter().all(|condition| locked_table(condition).is_some())
+        && let Logical::Limit { input: rows, limit: Some(_), .. } = &mut **input
+    {
+        **rows = std::mem::replace(&mut **rows, Logical::one_row()).filtered(std::mem::take(predicate));
+        let limited = std::mem::replace(&mut **input, Logical::one_row());
+        *plan = limited;
+    }
+}
+
 /// Whether a query waits for several rows in whatever order the tablets send them, so that two equal queries could deadlock.
 fn needs_lock_order(plan: &Logical, keys: &[Key]) -> bool {
     let is_ordered = |operator: &Logical| matches!(operator, Logical::Sort { .. } | Logical::Limit { .. });

@@ -345,6 +345,10 @@ impl<'a> Binder<'a> {
 
     fn finish(mut self, mut bound: Bound, needs: Vec<Need>) -> Result<BoundStatement> {
         with::expand(&self.with, bound.plan_mut(), &mut self.subplans)?;
+        if self.setting_changes.are_possible || matches!(&bound, Bound::Write(write) if !write.with.is_empty()) {
+            let subplans = self.subplans.iter_mut().map(|subplan| &mut subplan.plan);
+            bound.plan_mut().into_iter().chain(subplans).for_each(locking::lock_below_limits);
+        }
         let of_settings = match self.setting_changes.are_possible {
             true => setting_order::order(
                 bound.plan_mut(),
