@@ -75,7 +75,8 @@ impl Binder<'_> {
         scope: Scope<'_>,
         span: Span,
     ) -> Result<Aggregate> {
-        let CallParts { ref arguments, ref names, variadic, star, distinct, ref order_by, filter } = *call;
+        let CallParts { ref arguments, ref names, variadic, star, distinct, ref order_by, filter, lacks_returning } =
+            *call;
         if variadic || names.iter().any(Option::is_some) {
             return Err(self.unsupported("a named or VARIADIC argument of an aggregate", span));
         }
@@ -87,6 +88,13 @@ impl Binder<'_> {
         let trees = call.trees();
         let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
         let types: Vec<DataType> = bound.iter().map(data_type).collect();
+        // PostgreSQL would make `jsonb`, and leave out the nulls of JSON too. Stored definitions keep their result.
+        let has_jsonb_value = matches!(types[..], [_, value] if value.kind == TypeKind::Jsonb && !value.array);
+        if lacks_returning && has_jsonb_value && self.lookup.replayed().is_none() {
+            return Err(self
+                .unsupported("JSON_OBJECTAGG of jsonb values with ABSENT ON NULL and without RETURNING", span)
+                .with_hint("Add RETURNING jsonb, or RETURNING json to keep the nulls of JSON."));
+        }
         let mut resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
         if let ("min" | "max", [only]) = (name, &types[..])
             && (only.kind == TypeKind::UnicodeCitext || only.kind.is_citext() && only.collation().is_some())

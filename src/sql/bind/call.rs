@@ -53,6 +53,8 @@ pub(super) struct CallParts<'t> {
     pub distinct: bool,
     pub order_by: Vec<&'t ast::OrderByExpr>,
     pub filter: Option<&'t ast::Expr>,
+    /// It stands for `JSON_OBJECTAGG` with `ABSENT ON NULL` and without `RETURNING`.
+    pub lacks_returning: bool,
 }
 
 impl<'t> CallParts<'t> {
@@ -119,6 +121,14 @@ impl Binder<'_> {
         for clause in clauses {
             match clause {
                 ast::FunctionArgumentClause::OrderBy(keys) => parts.order_by.extend(keys),
+                ast::FunctionArgumentClause::JsonNullClause(ast::JsonNullClause::AbsentOnNull)
+                    if matches!(
+                        &*call.name.to_string(),
+                        "json_object_agg_strict" | "json_object_agg_unique_strict"
+                    ) =>
+                {
+                    parts.lacks_returning = true;
+                }
                 _ => return Err(self.other_dialect("this clause of a call", span)),
             }
         }
@@ -181,7 +191,7 @@ impl Binder<'_> {
         span: Span,
     ) -> Result<Expr> {
         let trees = parts.trees();
-        let CallParts { arguments, mut names, variadic, star, distinct, order_by, filter } = parts;
+        let CallParts { arguments, mut names, variadic, star, distinct, order_by, filter, lacks_returning: _ } = parts;
         let clauses = [("DISTINCT", distinct), ("ORDER BY", !order_by.is_empty()), ("FILTER", filter.is_some())];
         if let Some((clause, _)) = clauses.into_iter().find(|(_, is_written)| *is_written) {
             let message = format!("{clause} specified, but {name} is not an aggregate function");

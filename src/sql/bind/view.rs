@@ -56,7 +56,8 @@ impl Binder<'_> {
             _ => {
                 let table = self.table(name, Privileges::SELECT | Privileges::BY_COLUMNS)?;
                 self.require_populated(table.id)?;
-                let (plan, columns) = super::from::scan(&table, false);
+                let (plan, mut columns) = super::from::scan(&table, false);
+                super::written_domain::add_materialized(self, table.id, &mut columns)?;
                 (visible_rows(self, &table, plan)?, columns, table.id.0, Some(table))
             }
         };

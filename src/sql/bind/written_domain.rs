@@ -1,11 +1,19 @@
 //! The domain of an expression. Bound expressions have only the base type, so it is found from the syntax.
 
-use super::{Binder, compare::unnested, output_name, scope::Scope};
+use super::{
+    Binder,
+    compare::unnested,
+    output_name,
+    scope::{Scope, ScopeColumn},
+    stored::describe_stored,
+};
 use crate::{
     base::{
         fiber,
+        ids::TableId,
         types::{TypeCatalog, user_array_oid, user_element_oid},
     },
+    error::Result,
     sql::{expr::Expr, names},
 };
 use sqlparser::{ast, tokenizer::Span};
@@ -66,6 +74,18 @@ pub(super) fn of_routine(binder: &Binder<'_>, name: &ast::ObjectName) -> Option<
     let mut parts = name.0.iter().rev().filter_map(|part| part.as_ident()).map(names::fold);
     let (name, schema) = (parts.next()?, parts.next());
     common(binder.lookup_routines(schema.as_deref(), &name).into_iter().map(|routine| routine.result.domain))
+}
+
+/// Gives the columns of a materialized view their domains, if the statement asks for domains. Its table has only the base types.
+pub(super) fn add_materialized(binder: &Binder<'_>, table: TableId, columns: &mut [ScopeColumn]) -> Result<()> {
+    if is_wanted(binder)
+        && let Some(view) = binder.context.catalog.materialized_view(table)
+    {
+        for (column, field) in columns.iter_mut().zip(describe_stored(&view.query, binder.context)?) {
+            column.domain = field.domain;
+        }
+    }
+    Ok(())
 }
 
 /// Notes the domain of a subquery's value, if the statement asks for domains.

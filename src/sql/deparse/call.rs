@@ -162,7 +162,9 @@ impl Printer<'_> {
         }
         let distinct =
             if list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct) { "DISTINCT " } else { "" };
-        let clauses: String = list.clauses.iter().map(|clause| format!(" {}", self.generic(clause, 0))).collect();
+        // The name of a strict aggregate already says ABSENT ON NULL.
+        let written = list.clauses.iter().filter(|it| !matches!(it, ast::FunctionArgumentClause::JsonNullClause(_)));
+        let clauses: String = written.map(|clause| format!(" {}", self.generic(clause, 0))).collect();
         let mut text = format!("{name}({distinct}{arguments}{clauses})");
         if !call.within_group.is_empty() {
             let keys: Vec<String> = call.within_group.iter().map(|key| self.generic(key, 0)).collect();

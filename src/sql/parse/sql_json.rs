@@ -268,6 +268,10 @@ pub(super) fn json_aggregate(dialect: &Postgres, parser: &mut Parser<'_>, name: 
         (false, true, false) => "json_object_agg_unique",
         (false, true, true) => "json_object_agg_unique_strict",
     };
+    // Without RETURNING, the type of the value decides which nulls are absent. Only the binder knows that type.
+    if returning.is_none() && function.ends_with("_strict") {
+        clauses.push(ast::FunctionArgumentClause::JsonNullClause(ast::JsonNullClause::AbsentOnNull));
+    }
     let (function, has_format) = (Ident::with_span(name.span, function), read.has("FORMAT JSON"));
     let mut arguments = Vec::from_iter(read.0.into_iter().filter_map(|(_, tree)| tree));
     if let Some(value) = arguments.pop_if(|_| has_format) {
