@@ -241,9 +241,25 @@ impl Kv {
     /// The same for all tablets of rows. A commit has the latest timestamp that one of its tablets has proposed, so this also covers
     /// those whose decision is not delivered yet.
     pub async fn catch_up_with_all(&self) -> Result<()> {
+        self.catch_up_with(self.row_tablets().into_iter().map(|tablet| (tablet, None))).await
+    }
+
+    /// All tablets but the system tablet.
+    pub fn row_tablets(&self) -> Vec<TabletId> {
         let catalog = self.router().catalog();
-        let tablets = catalog.tablets().into_iter().filter(|tablet| *tablet != system_tablet(&catalog));
-        self.catch_up_with(tablets.map(|tablet| (tablet, None))).await
+        catalog.tablets().into_iter().filter(|tablet| *tablet != system_tablet(&catalog)).collect()
+    }
+
+    /// Fails if the leader of one of these tablets knows that some node has missed a change after this version of the catalog.
+    /// Leaders check that for reads of the latest version, so this reads no keys there.
+    pub async fn check_catalog_at(&self, tablets: Vec<TabletId>, catalog: u64) -> Result<()> {
+        let view = ReadView { schema: Some(SchemaVersion { catalog, table: None }), ..ReadView::at(Timestamp::MAX) };
+        let topology = self.router().topology();
+        let calls = tablets
+            .into_iter()
+            .filter(|tablet| !topology.is_multi(*tablet))
+            .map(|tablet| self.router().call(tablet, calls::GetMany { view, keys: Vec::new() }));
+        all(calls.collect()).await.map(drop)
     }
 
     /// The newest committed value of a user key, read outside of any transaction.

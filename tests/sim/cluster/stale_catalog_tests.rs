@@ -88,6 +88,7 @@ const GUARDED: &str = "DROP TABLE IF EXISTS d CASCADE; CREATE TABLE d (id INT PR
                        GRANT team TO clerk";
 const LEAVE: &str = "REVOKE team FROM clerk";
 const ALL_ROWS: &str = "SELECT a FROM d";
+const BY_KEY_IN_BLOCK: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT a FROM d WHERE id = 7";
 
 /// What the third node shows to a role right after it has missed each change that takes the only row from that role.
 async fn after_missing_revocations(scenario: &Scenario, cases: &[(&str, &str)]) -> Vec<String> {
@@ -107,7 +108,7 @@ fn a_node_that_missed_a_revocation_shows_no_row() {
         let cases = [
             (LEAVE, ALL_ROWS),
             (LEAVE, BY_KEY),
-            (LEAVE, "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT a FROM d WHERE id = 7"),
+            (LEAVE, BY_KEY_IN_BLOCK),
             (close, ALL_ROWS),
             ("CREATE OR REPLACE VIEW v AS SELECT * FROM d WHERE a < 0", "SELECT a FROM v"),
             ("REVOKE SELECT (a) ON d FROM clerk", BY_KEY),
@@ -116,6 +117,17 @@ fn a_node_that_missed_a_revocation_shows_no_row() {
         assert!(answers.pop().is_some_and(|error| error.contains("permission denied")));
         assert_eq!(answers, [NO_ROW; 5]);
     });
+}
+
+/// In about one of five tries the row's leader answers before the system tablet, whose epoch would name the catalog.
+#[test]
+fn a_timestamp_from_the_leader_of_a_row_does_not_hide_a_revocation() {
+    for seed in 2..=8 {
+        with_table_of(plan(seed), async move |scenario| {
+            let answers = after_missing_revocations(&scenario, &[(LEAVE, BY_KEY_IN_BLOCK); 2]).await;
+            assert_eq!(answers, [NO_ROW; 2], "seed {seed}");
+        });
+    }
 }
 
 #[test]

@@ -137,7 +137,11 @@ async fn advance_clock(execution: &mut Execution<'_>, statement: &Statement, val
         if matches!(reach, Reach::Anything) {
             core.shard.control().without_epoch_for(LONG_OVERDUE).await;
         }
-        match boxed(ask_tablets(execution.connection, &reach)).await {
+        let asked = async {
+            ask_tablets(execution.connection, &reach).await?;
+            check_catalog(execution.connection, &reach).await
+        };
+        match boxed(asked).await {
             Ok(()) => Ok(!matches!(reach, Reach::Anything)),
             // The system tablet may be back sooner.
             Err(_) => future::pending().await,
@@ -240,6 +244,21 @@ async fn ask_tablets(connection: &Connection, reach: &Reach) -> Result<()> {
         }
         Reach::Anything => connection.core.shard.kv().catch_up_with_all().await,
     }
+}
+
+/// Fails if this node may have missed a revocation. An epoch would name the current catalog, but a tablet's timestamp does not.
+async fn check_catalog(connection: &Connection, reach: &Reach) -> Result<()> {
+    if connection.login.is_administrator(&connection.settings) {
+        return Ok(());
+    }
+    let kv = connection.core.shard.kv();
+    let tablets = match reach {
+        Reach::Nothing => return Ok(()),
+        Reach::Row(tablet, _) => vec![*tablet],
+        Reach::Tablets(tablets) => tablets.iter().copied().collect(),
+        Reach::Anything => kv.row_tablets(),
+    };
+    kv.check_catalog_at(tablets, connection.committed_catalog_version()).await
 }
 
 /// Fails with 40001 if the statement may read a tablet that the seal of its transaction's snapshot has not reached.
