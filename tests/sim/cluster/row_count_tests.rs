@@ -120,10 +120,21 @@ async fn race_with_automatic_analyze(meter: &Meter, node: usize, later_rows: Opt
             pass(&door.env, 6).await;
             holder.rollback().await;
         };
-        zip(ask(second, "COMMIT"), release).await.0.unwrap();
+        // Otherwise the second client's commit would race with the second sample.
+        let delay = async {
+            let mut next_holder = Transaction::begin(door.coordinator.shard().kv());
+            next_holder.lock_catalog(None, pending()).await.unwrap();
+            pass(&door.env, 2).await;
+            next_holder.rollback().await;
+        };
+        let commit = async {
+            pass(&door.env, 1).await;
+            ask(second, "COMMIT").await.unwrap();
+        };
+        zip(zip(delay, commit), release).await;
     };
     zip(ask(first, "COMMIT"), others).await.0.unwrap();
-    pass(&door.env, 2).await;
+    pass(&door.env, 4).await;
 }
 
 const RACED_ROWS: &str = "SELECT reltuples FROM pg_class WHERE relname = 'raced'";
@@ -143,9 +154,8 @@ fn a_table_stays_due_if_clients_contradict_both_samples() {
     for (shape, node) in SHAPES {
         with_meter(shape, move |meter| async move {
             race_with_automatic_analyze(&meter, node, Some(3000)).await;
-            // On one node the second sample already sees the second client's commit. In a cluster it finds 12,000 rows.
-            let expected = if matches!(shape, Shape::Single { .. }) { 15_000 } else { 14_500 };
-            assert_eq!(number(&meter, node, RACED_ROWS).await, expected, "{shape:?}");
+            // The second sample has found 12,000 rows, so the second client's statistics stay.
+            assert_eq!(number(&meter, node, RACED_ROWS).await, 14_500, "{shape:?}");
             pass(&meter.door(0, 0).env, 90).await;
             assert_eq!(number(&meter, node, RACED_ROWS).await, 15_000, "{shape:?}");
         });
