@@ -61,6 +61,8 @@ struct BoundCall {
     column: Option<String>,
     /// The fields of its results that it fills without checking their domains.
     unchecked: Vec<RowField>,
+    /// The domain of its results, if the statement asks for domains.
+    domain: Option<u32>,
     span: Span,
 }
 
@@ -124,7 +126,8 @@ impl Binder<'_> {
 
         let (mut outputs, is_alone) = (Vec::new(), bound.len() == 1);
         let mut checks = Vec::new();
-        for (position, BoundCall { call, name, column: named, unchecked, span }) in bound.iter().enumerate() {
+        for (position, BoundCall { call, name, column: named, unchecked, domain: _, span }) in bound.iter().enumerate()
+        {
             let value = column(position, call.data_type);
             checks.extend(domain_condition(self, &value, unchecked)?);
             match named {
@@ -149,9 +152,7 @@ impl Binder<'_> {
         outputs.extend(functions.has_ordinality.then_some(ordinality));
 
         let domain = |value: &Expr| match value {
-            Expr::Column { position, .. } => {
-                written_domain::of_routine(self, &functions.calls.get(*position)?.tree.name)
-            }
+            Expr::Column { position, .. } => bound.get(*position)?.domain,
             field => written_domain::of_field(self, field),
         };
         let named = outputs.iter().enumerate().map(|(position, (name, value, origin))| ScopeColumn {
@@ -217,8 +218,11 @@ impl Binder<'_> {
     fn bound_call(&mut self, called: &Called<'_>) -> Result<BoundCall> {
         let span = called.tree.name.span();
         let name = called.tree.name.0.last().and_then(|part| part.as_ident()).map(names::fold).unwrap_or_default();
-        let bound =
-            self.function(&called.tree, Scope { namespace: &Namespace::default(), clause: Clause::FromFunction })?;
+        let scope = Scope { namespace: &Namespace::default(), clause: Clause::FromFunction };
+        let bound = self.function(&called.tree, scope)?;
+        let domain = written_domain::is_wanted(self)
+            .then(|| written_domain::of_call(self, &name, &called.tree, scope))
+            .flatten();
         let mut bound = with_derived_collation(self.settle(bound, span)?)?;
         if bound.children().into_iter().any(has_set_call) {
             let message = "set-returning functions must appear at top level of FROM";
@@ -239,7 +243,7 @@ impl Binder<'_> {
             true => {
                 let fields = self.context.catalog.row_fields(data_type).filter(|_| populates_row(&bound));
                 let unchecked = fields.unwrap_or_default().to_vec();
-                return Ok(BoundCall { call: set_call(bound), name, column, unchecked, span });
+                return Ok(BoundCall { call: set_call(bound), name, column, unchecked, domain, span });
             }
             false if has_parameters => "a column definition list is redundant for a function with OUT parameters",
             false if !is_record => "a column definition list is only allowed for functions returning \"record\"",
@@ -247,7 +251,7 @@ impl Binder<'_> {
                 let fields = self.defined_fields(called, data_type)?;
                 column = needs_columns.then_some(&fields[..]).and_then(only_name);
                 define_columns(&mut bound, fields.clone(), needs_columns);
-                return Ok(BoundCall { call: set_call(bound), name, column, unchecked: fields, span });
+                return Ok(BoundCall { call: set_call(bound), name, column, unchecked: fields, domain, span });
             }
         };
         Err(self.error(SqlState::SYNTAX_ERROR, message, span))

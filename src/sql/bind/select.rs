@@ -114,13 +114,16 @@ impl Binder<'_> {
                 {
                     let (row, span) = (self.expression(tree, scope)?, tree.span());
                     let fields = self.expand_row(row, span)?.into_iter();
-                    outputs.extend(fields.map(|(name, expression)| Output {
-                        domain: written_domain::of_field(self, &expression),
-                        expression,
-                        name,
-                        origin: None,
-                        span,
-                        drops_modifier: false,
+                    outputs.extend(fields.map(|(name, expression)| {
+                        Output {
+                            domain: written_domain::of_field(self, &expression)
+                                .or_else(|| written_domain::of_expanded(self, tree, &name, scope)),
+                            expression,
+                            name,
+                            origin: None,
+                            span,
+                            drops_modifier: false,
+                        }
                     }));
                 }
                 SelectItem::UnnamedExpr(tree) => outputs.push(self.output(tree, output_name::of(tree), scope)?),

@@ -34,31 +34,58 @@ pub(super) fn of_tree(binder: &Binder<'_>, tree: &ast::Expr, scope: Scope<'_>) -
             binder.context.state.subquery_domains.borrow().as_ref()?.get(&address(query)).copied().flatten()
         }
         ast::Expr::CompoundFieldAccess { root, access_chain } => {
-            let [path @ .., ast::AccessExpr::Subscript(ast::Subscript::Index { index: _ })] = &access_chain[..] else {
-                return None;
-            };
-            element(match (&**root, path) {
+            let of_path = |path: &[ast::AccessExpr]| match (&**root, path) {
                 (root, []) => of_part(root),
                 (ast::Expr::Identifier(table), [ast::AccessExpr::Dot(ast::Expr::Identifier(name))]) => {
                     of_column(binder, &[table.clone(), name.clone()], scope)
                 }
+                (row, [ast::AccessExpr::Dot(ast::Expr::Identifier(name))]) => {
+                    of_whole_row(binder, row, &names::fold(name), scope)
+                }
                 _ => None,
-            })
-        }
-        ast::Expr::Function(call) => {
-            let parts = binder.call_parts(call).ok()?;
-            let (name, trees) = (output_name::of(tree), parts.trees());
-            let mut arguments = trees.iter().map(|it| of_part(it));
-            match name.as_str() {
-                "coalesce" | "greatest" | "least" => common(arguments),
-                "any_value" | "first_value" | "lag" | "last_value" | "lead" | "nth_value" => arguments.next()?,
-                "array_agg" => arguments.next()?.map(user_array_oid),
-                "unnest" => element(arguments.next()?),
-                _ => of_routine(binder, &call.name),
+            };
+            match &access_chain[..] {
+                [path @ .., ast::AccessExpr::Subscript(ast::Subscript::Index { index: _ })] => element(of_path(path)),
+                path => of_path(path),
             }
         }
+        ast::Expr::Function(call) => of_call(binder, &output_name::of(tree), call, scope),
         _ => None,
     }
+}
+
+/// The same for a call of the function `name`.
+pub(super) fn of_call(binder: &Binder<'_>, name: &str, call: &ast::Function, scope: Scope<'_>) -> Option<u32> {
+    let trees = binder.call_parts(call).ok()?.trees();
+    let mut arguments = trees.iter().map(|it| fiber::recurse(|| of_tree(binder, it, scope)));
+    match name {
+        "coalesce" | "greatest" | "least" => common(arguments),
+        "any_value" | "first_value" | "lag" | "last_value" | "lead" | "nth_value" => arguments.next()?,
+        "array_agg" => arguments.next()?.map(user_array_oid),
+        "unnest" => element(arguments.next()?),
+        _ => of_routine(binder, &call.name),
+    }
+}
+
+/// The same for the field `name` of `(table).*`.
+pub(super) fn of_expanded(binder: &Binder<'_>, tree: &ast::Expr, name: &str, scope: Scope<'_>) -> Option<u32> {
+    let ast::Expr::CompoundFieldAccess { root, access_chain } = unnested(tree) else { return None };
+    (access_chain.len() == 1 && is_wanted(binder)).then(|| of_whole_row(binder, root, name, scope))?
+}
+
+/// The same for `(table).name`, which is bound as the column itself and not as a field.
+fn of_whole_row(binder: &Binder<'_>, row: &ast::Expr, name: &str, scope: Scope<'_>) -> Option<u32> {
+    let mut path = match unnested(row) {
+        ast::Expr::Identifier(table) if find_column(binder, &[names::fold(table)], scope).is_none() => {
+            vec![names::fold(table)]
+        }
+        ast::Expr::QualifiedWildcard(table, _) => {
+            table.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect()
+        }
+        _ => return None,
+    };
+    path.push(name.to_owned());
+    find_column(binder, &path, scope)?.domain
 }
 
 /// The same for the value of a row's field.
@@ -70,7 +97,7 @@ pub(super) fn of_field(binder: &Binder<'_>, value: &Expr) -> Option<u32> {
 }
 
 /// The domain that all routines of a name return.
-pub(super) fn of_routine(binder: &Binder<'_>, name: &ast::ObjectName) -> Option<u32> {
+fn of_routine(binder: &Binder<'_>, name: &ast::ObjectName) -> Option<u32> {
     let mut parts = name.0.iter().rev().filter_map(|part| part.as_ident()).map(names::fold);
     let (name, schema) = (parts.next()?, parts.next());
     common(binder.lookup_routines(schema.as_deref(), &name).into_iter().map(|routine| routine.result.domain))
@@ -104,15 +131,18 @@ fn address(query: &ast::Query) -> usize {
     std::ptr::from_ref(query).addr()
 }
 
-fn of_column(binder: &Binder<'_>, parts: &[ast::Ident], scope: Scope<'_>) -> Option<u32> {
-    let names = Vec::from_iter(parts.iter().map(names::fold));
+fn find_column(binder: &Binder<'_>, names: &[String], scope: Scope<'_>) -> Option<ScopeColumn> {
     let mut namespaces = [scope.namespace].into_iter().chain(binder.namespaces_around().rev());
-    let column = namespaces
-        .find_map(|namespace| binder.search_column(&names, Scope { namespace, ..scope }, Span::empty()).ok())?;
+    namespaces.find_map(|namespace| binder.search_column(names, Scope { namespace, ..scope }, Span::empty()).ok())
+}
+
+fn of_column(binder: &Binder<'_>, parts: &[ast::Ident], scope: Scope<'_>) -> Option<u32> {
+    let column = find_column(binder, &Vec::from_iter(parts.iter().map(names::fold)), scope)?;
     let of_origin = |(oid, number): (u32, u16)| {
         binder.context.catalog.composite_fields(oid)?.get(usize::from(number).checked_sub(1)?)?.domain
     };
-    column.domain.or_else(|| of_origin(column.origin?))
+    // Where domains are wanted every column has its own, and one that USING merged may have lost that of its origin.
+    column.domain.or_else(|| of_origin(column.origin.filter(|_| !is_wanted(binder))?))
 }
 
 fn element(array: Option<u32>) -> Option<u32> {
