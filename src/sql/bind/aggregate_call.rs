@@ -4,6 +4,7 @@ use super::{
     Binder,
     call::{AGGREGATE_BASE, CallParts},
     collation::{collate_keys, derived_type, pass_rules, require_equality},
+    composite::Argument,
     order::apply_byte_order,
     position::Start,
     row_comparison::comparable,
@@ -89,8 +90,7 @@ impl Binder<'_> {
         let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
         let types: Vec<DataType> = bound.iter().map(data_type).collect();
         // PostgreSQL would make `jsonb`, and leave out the nulls of JSON too. Stored definitions keep their result.
-        let has_jsonb_value = matches!(types[..], [_, value] if value.kind == TypeKind::Jsonb && !value.array);
-        if lacks_returning && has_jsonb_value && self.lookup.replayed().is_none() {
+        if lacks_returning && has_jsonb_value(arguments, &bound) && self.lookup.replayed().is_none() {
             return Err(self
                 .unsupported("JSON_OBJECTAGG of jsonb values with ABSENT ON NULL and without RETURNING", span)
                 .with_hint("Add RETURNING jsonb, or RETURNING json to keep the nulls of JSON."));
@@ -184,4 +184,15 @@ fn aggregate_type(result: DataType, arguments: &[Expr]) -> DataType {
         Some(argument) if result.kind == TypeKind::Unknown => DataType { modifier: -1, ..data_type(argument) },
         _ => result,
     }
+}
+
+/// Whether the value of `JSON_OBJECTAGG` is `jsonb`, before the cast that stands for `FORMAT JSON`.
+fn has_jsonb_value(written: &[Argument<'_>], bound: &[Expr]) -> bool {
+    let has_format = matches!(written, [_, Argument::Value(ast::Expr::Cast { data_type: ast::DataType::JSON, .. })]);
+    let value = match bound {
+        [_, Expr::Cast { operand, .. }] if has_format => data_type(operand),
+        [_, value] => data_type(value),
+        _ => return false,
+    };
+    value.kind == TypeKind::Jsonb && !value.array
 }

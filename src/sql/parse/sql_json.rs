@@ -268,12 +268,14 @@ pub(super) fn json_aggregate(dialect: &Postgres, parser: &mut Parser<'_>, name: 
         (false, true, false) => "json_object_agg_unique",
         (false, true, true) => "json_object_agg_unique_strict",
     };
-    // Without RETURNING, the type of the value decides which nulls are absent. Only the binder knows that type.
-    if returning.is_none() && function.ends_with("_strict") {
-        clauses.push(ast::FunctionArgumentClause::JsonNullClause(ast::JsonNullClause::AbsentOnNull));
-    }
+    let lacks_returning = returning.is_none() && function.ends_with("_strict");
     let (function, has_format) = (Ident::with_span(name.span, function), read.has("FORMAT JSON"));
     let mut arguments = Vec::from_iter(read.0.into_iter().filter_map(|(_, tree)| tree));
+    // Without RETURNING, the type of the value decides which nulls are absent. Unless it is cast to `json`, only the binder
+    // knows that type. So such a cast in a call with this clause stands for FORMAT JSON.
+    if lacks_returning && !matches!(arguments.last(), Some(Expr::Cast { data_type: ast::DataType::JSON, .. })) {
+        clauses.push(ast::FunctionArgumentClause::JsonNullClause(ast::JsonNullClause::AbsentOnNull));
+    }
     if let Some(value) = arguments.pop_if(|_| has_format) {
         arguments.push(cast(value, ast::DataType::JSON));
     }
