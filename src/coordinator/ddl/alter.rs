@@ -6,15 +6,24 @@
 
 use super::{
     column, constraint,
-    edit::{change_table, current_table, skipping},
-    expiry, like, not_null, publishing, quorums, replication, retype,
+    edit::{bound, change_table, current_table, skipping},
+    expiry, fill, like, not_null, publishing, quorums, replication, retype,
 };
 use crate::{
     base::{boxed::boxed, ids::TableId, sqlstate::SqlState},
     catalog::{Object, Table, TableKind, TriggerFiring},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
-    sql::syntax::table_change::{AlterTable, Triggers},
+    sql::{
+        BindContext,
+        bind::{
+            draws::SequenceUses,
+            new_values::{added_value, converted_value},
+        },
+        expr::Expr,
+        plan::expressions::needs_coordinator,
+        syntax::table_change::{AlterTable, Triggers},
+    },
 };
 
 /// Whether a table may have rows that a new constraint or index must be checked against.
@@ -27,8 +36,44 @@ pub enum Rows {
 
 pub async fn alter_table(execution: &mut Execution<'_>, id: TableId, actions: &[AlterTable]) -> Result<()> {
     dml::check_no_pending_events(execution, &*current_table(execution, id)?, "ALTER TABLE")?;
+    let gives_values = |action: &&AlterTable| matches!(action, AlterTable::AddColumn { .. } | AlterTable::SetTypes(_));
+    let (has_several, mut earlier) = (actions.iter().filter(gives_values).count() > 1, Vec::new());
     for action in actions {
+        let old = current_table(execution, id)?;
         run_action(execution, id, action, Rows::Some).await?;
+        if has_several && gives_values(&action) {
+            boxed(refuse_seen_draws(execution, &old, action, &mut earlier)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Each action computes its values for all rows before the next one starts, while PostgreSQL computes all values row by row.
+/// That shows if one reads a sequence that another draws from. `earlier` collects the values that may do either.
+async fn refuse_seen_draws(
+    execution: &mut Execution<'_>,
+    old: &Table,
+    action: &AlterTable,
+    earlier: &mut Vec<Expr>,
+) -> Result<()> {
+    let new = current_table(execution, old.id)?;
+    let check = |bind: &BindContext<'_>| {
+        let mut own = match action {
+            AlterTable::SetTypes(changes) => {
+                changes.iter().filter_map(|change| converted_value(old, change, bind).ok()).collect()
+            }
+            _ => Vec::from_iter(new.columns.last().map(|column| added_value(&new, column, bind)).transpose()?),
+        };
+        own.retain(needs_coordinator);
+        let is_seen = !own.is_empty()
+            && !earlier.is_empty()
+            && (SequenceUses::may_see(&own, earlier, bind) || SequenceUses::may_see(earlier, &own, bind));
+        earlier.extend(own);
+        Ok(is_seen)
+    };
+    if bound(execution, check).await? && !fill::is_empty(execution, &new).await? {
+        return Err(Error::unsupported("reading a sequence that another action of the same ALTER TABLE draws from")
+            .with_hint("Add the columns in separate statements, and copy the drawn values with UPDATE."));
     }
     Ok(())
 }

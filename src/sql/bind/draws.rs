@@ -136,6 +136,15 @@ impl SequenceUses {
         self.drawn.contains_key(&Some(oid)) || self.drawn.contains_key(&None)
     }
 
+    /// Whether these expressions may read a sequence that others draw from.
+    pub fn may_see(readers: &[Expr], drawers: &[Expr], context: &BindContext<'_>) -> bool {
+        let (mut uses, mut others) = (SequenceUses::default(), SequenceUses::default());
+        uses.add(readers);
+        others.add(drawers);
+        uses.drawn = others.drawn.into_keys().map(|sequence| (sequence, 1)).collect();
+        (!uses.read.is_empty() || !uses.routines.is_empty()) && uses.draws(context) == Draws::Singly
+    }
+
     /// The verdict on all that was added.
     pub fn draws(mut self, context: &BindContext<'_>) -> Draws {
         if self.drawn.is_empty() {
