@@ -2,12 +2,14 @@
 
 use super::{
     clock_tests::pass,
-    cost::{Meter, Shape, with_meter},
+    cost::{Meter, Shape, with_meter, with_meter_of},
     load_tests::copy,
     statement_tests::ask,
+    tests::plan,
 };
 use distdb::kv::Transaction;
 use futures_lite::future::{pending, zip};
+use std::{cell::Cell, rc::Rc};
 
 /// Each with the node that reads. The first one writes.
 const SHAPES: [(Shape, usize); 2] = [(Shape::Single { cores: 2 }, 0), (Shape::Cluster { nodes: 3, cores: 1 }, 2)];
@@ -120,21 +122,10 @@ async fn race_with_automatic_analyze(meter: &Meter, node: usize, later_rows: Opt
             pass(&door.env, 6).await;
             holder.rollback().await;
         };
-        // Otherwise the second client's commit would race with the second sample.
-        let delay = async {
-            let mut next_holder = Transaction::begin(door.coordinator.shard().kv());
-            next_holder.lock_catalog(None, pending()).await.unwrap();
-            pass(&door.env, 2).await;
-            next_holder.rollback().await;
-        };
-        let commit = async {
-            pass(&door.env, 1).await;
-            ask(second, "COMMIT").await.unwrap();
-        };
-        zip(zip(delay, commit), release).await;
+        zip(ask(second, "COMMIT"), release).await.0.unwrap();
     };
     zip(ask(first, "COMMIT"), others).await.0.unwrap();
-    pass(&door.env, 4).await;
+    pass(&door.env, 2).await;
 }
 
 const RACED_ROWS: &str = "SELECT reltuples FROM pg_class WHERE relname = 'raced'";
@@ -151,15 +142,19 @@ fn an_automatic_analyze_samples_again_if_a_client_commits_other_statistics_first
 
 #[test]
 fn a_table_stays_due_if_clients_contradict_both_samples() {
-    for (shape, node) in SHAPES {
-        with_meter(shape, move |meter| async move {
+    // The second sample races with the second client's commit. If it wins it finds 12,000 rows, and the client's 14,500 stay.
+    let contradictions = Rc::new(Cell::new(0));
+    for (seed, (shape, node)) in [(1, SHAPES[0])].into_iter().chain((1..=6).map(|seed| (seed, SHAPES[1]))) {
+        let contradictions = contradictions.clone();
+        with_meter_of(plan(seed), shape, move |meter| async move {
             race_with_automatic_analyze(&meter, node, Some(3000)).await;
-            // The second sample has found 12,000 rows, so the second client's statistics stay.
-            assert_eq!(number(&meter, node, RACED_ROWS).await, 14_500, "{shape:?}");
+            let rows = number(&meter, node, RACED_ROWS).await;
+            contradictions.update(|count| count + u32::from(rows == 14_500));
             pass(&meter.door(0, 0).env, 90).await;
-            assert_eq!(number(&meter, node, RACED_ROWS).await, 15_000, "{shape:?}");
+            assert_eq!(number(&meter, node, RACED_ROWS).await, 15_000, "{shape:?}, seed {seed}, after {rows}");
         });
     }
+    assert!(contradictions.get() > 0, "no seed has contradicted both samples");
 }
 
 #[test]
