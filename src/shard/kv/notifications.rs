@@ -16,6 +16,7 @@ use crate::{
     },
     env::TaskClass,
     rpc::calls::{self, Notification},
+    transport::LinkState,
 };
 use std::{
     cell::{Cell, RefCell},
@@ -124,8 +125,7 @@ impl Kv {
         }
     }
 
-    /// Whether another node has died or crashed and restarted since the last call, possibly between a commit and its notifications. Called
-    /// periodically.
+    /// Whether another node has crashed since the last call, possibly between a commit and its notifications. Called periodically.
     pub fn has_lost_sender(&self, has_listeners: bool) -> bool {
         let (router, gaps) = (self.router(), &self.0.notification_gaps);
         let (was_watching, has_restarted) = (gaps.is_watching.replace(has_listeners), gaps.has_seen_restart.take());
@@ -152,8 +152,9 @@ impl Kv {
         if router.call_urgent(Seat { node, core }, calls::Ping { topology: u64::MAX }).await.is_err() {
             return;
         }
-        let peer = network.links(node).into_iter().find(|link| link.core == core).and_then(|link| link.peer);
-        let boot = peer.map(|peer| (core, peer.boot));
+        // The reply may have come over the peer's connection, while this core's link still names the process before a restart.
+        let link = network.links(node).into_iter().find(|link| link.core == core && link.state == LinkState::Connected);
+        let boot = link.and_then(|link| link.peer).map(|peer| (core, peer.boot));
         let mut senders = gaps.senders.borrow_mut();
         let sender = senders.entry(node).or_default();
         sender.heard = router.env().now();
