@@ -76,8 +76,7 @@ impl Binder<'_> {
         scope: Scope<'_>,
         span: Span,
     ) -> Result<Aggregate> {
-        let CallParts { ref arguments, ref names, variadic, star, distinct, ref order_by, filter, lacks_returning } =
-            *call;
+        let CallParts { ref arguments, ref names, variadic, star, distinct, ref order_by, filter, .. } = *call;
         if variadic || names.iter().any(Option::is_some) {
             return Err(self.unsupported("a named or VARIADIC argument of an aggregate", span));
         }
@@ -89,12 +88,7 @@ impl Binder<'_> {
         let trees = call.trees();
         let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
         let types: Vec<DataType> = bound.iter().map(data_type).collect();
-        // PostgreSQL would make `jsonb`, and leave out the nulls of JSON too. Stored definitions keep their result.
-        if lacks_returning && has_jsonb_value(arguments, &bound) && self.lookup.replayed().is_none() {
-            return Err(self
-                .unsupported("JSON_OBJECTAGG of jsonb values with ABSENT ON NULL and without RETURNING", span)
-                .with_hint("Add RETURNING jsonb, or RETURNING json to keep the nulls of JSON."));
-        }
+        self.check_json_nulls(call, &bound, span)?;
         let mut resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
         if let ("min" | "max", [only]) = (name, &types[..])
             && (only.kind == TypeKind::UnicodeCitext || only.kind.is_citext() && only.collation().is_some())
@@ -144,6 +138,16 @@ impl Binder<'_> {
         }
         Ok(Aggregate { function: resolved.function, arguments, distinct, filter, order_by: keys, data_type })
     }
+
+    /// PostgreSQL would make `jsonb`, and leave out the nulls of JSON too. Stored definitions keep their result.
+    fn check_json_nulls(&self, call: &CallParts<'_>, bound: &[Expr], span: Span) -> Result<()> {
+        if !call.lacks_returning || !has_jsonb_value(&call.arguments, bound) || self.lookup.replayed().is_some() {
+            return Ok(());
+        }
+        Err(self
+            .unsupported("JSON_OBJECTAGG of jsonb values with ABSENT ON NULL and without RETURNING", span)
+            .with_hint("Add RETURNING jsonb, or RETURNING json to keep the nulls of JSON."))
+    }
 }
 
 /// What the JSON aggregates add up: the text of the key, if there is one, and the value as JSON.
@@ -188,7 +192,10 @@ fn aggregate_type(result: DataType, arguments: &[Expr]) -> DataType {
 
 /// Whether the value of `JSON_OBJECTAGG` is `jsonb`, before the cast that stands for `FORMAT JSON`.
 fn has_jsonb_value(written: &[Argument<'_>], bound: &[Expr]) -> bool {
-    let has_format = matches!(written, [_, Argument::Value(ast::Expr::Cast { data_type: ast::DataType::JSON, .. })]);
+    let has_format = matches!(
+        written,
+        [_, Argument::Value(ast::Expr::Cast { kind: _, expr: _, data_type: ast::DataType::JSON, format: _ })]
+    );
     let value = match bound {
         [_, Expr::Cast { operand, .. }] if has_format => data_type(operand),
         [_, value] => data_type(value),
