@@ -28,7 +28,7 @@ test("the schema browser shows structure, statistics and definition", async ({ p
   ]);
   await expect(rowsOf(page, "Indexes").last()).toContainText(`by_textsecondarybtree (${column} DESC)`);
   await expect(card(page, "Replication and partitioning")).toContainText(
-    "ReplicationraftReplication factor3Partitioninghash",
+    "ReplicationraftReplication factor3Partitioningauto",
   );
 
   await link(page, "Statistics").click();
