@@ -149,6 +149,9 @@ fn a_table_stays_due_if_clients_contradict_both_samples() {
         with_meter_of(plan(seed), shape, move |meter| async move {
             race_with_automatic_analyze(&meter, node, Some(3000)).await;
             let rows = number(&meter, node, RACED_ROWS).await;
+            // On one node the second sample always sees the second client's commit.
+            let is_single = matches!(shape, Shape::Single { .. });
+            assert!(rows == 15_000 || rows == 14_500 && !is_single, "{shape:?}, seed {seed}: {rows}");
             contradictions.update(|count| count + u32::from(rows == 14_500));
             pass(&meter.door(0, 0).env, 90).await;
             assert_eq!(number(&meter, node, RACED_ROWS).await, 15_000, "{shape:?}, seed {seed}, after {rows}");
