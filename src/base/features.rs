@@ -115,6 +115,8 @@ features! {
     RowExpiry = 37, "row_expiry";
     /// Functions, keys and calls that correct wrong results of release 0.4.
     CorrectedResults = 38, "corrected_results";
+    /// A commit records what its statements did to published tables, and floats have the text that PostgreSQL gives them.
+    ExactChanges = 39, "exact_changes";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

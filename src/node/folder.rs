@@ -322,6 +322,6 @@ mod tests {
     fn the_format_stands_for_all_features() {
         let newest = Features::supported().0.ilog2();
         let advice = "once this format is released, a new feature must raise FORMAT, which /restore/begin checks too";
-        assert_eq!((super::FORMAT, newest), (3, Feature::CorrectedResults as u32), "{advice}");
+        assert_eq!((super::FORMAT, newest), (3, Feature::ExactChanges as u32), "{advice}");
     }
 }
