@@ -220,6 +220,8 @@ class Servers:
         self.folder.chmod(0o755)
         # Nothing else is inherited: a variable could point a command at another server.
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.folder)}
+        # A command without credentials would ask the machine's metadata service for some.
+        self.environment["AWS_EC2_METADATA_DISABLED"] = "true"
         self.processes: list[Process] = []
 
     def ports(self, count: int = 1) -> int:
