@@ -54,6 +54,13 @@ pub fn split(key: &[u8]) -> Option<(StorageId, IndexId, PartitionId, &[u8])> {
     Some((StorageId(storage), IndexId(index), PartitionId(partition), columns))
 }
 
+/// Whether nodes write this key for themselves, as with epochs, slots and clock samples. Such a write does not move
+/// `pg_current_wal_lsn()`, so every index of the system storage that background work writes must be listed here.
+#[inline]
+pub fn is_bookkeeping(key: &[u8]) -> bool {
+    matches!(key, [0, 0, 0, 1, 0, 1..=4 | 8 | 9 | 12 | 13 | 20 | 24..=27 | 29 | 36..=38 | 43, ..])
+}
+
 /// The partition of a key: xxh3 of the encoded partition columns, modulo the number of partitions.
 ///
 /// This is on disk (it decides where a row lies), so it never changes.

@@ -268,6 +268,9 @@ impl Control {
                     .await
                     .map(ControlReply::ReadVersions)
             }
+            ControlRequest::FindLastCommit(call) => {
+                boxed(versions::last_commit(system, call.until)).await.map(ControlReply::FindLastCommit)
+            }
             ControlRequest::LoadCatalog(_) => boxed(catalog_sync::load(system)).await.map(ControlReply::LoadCatalog),
             ControlRequest::FetchCatalogDelta(call) => {
                 boxed(self.0.catalogs.stored_since(system, call.base)).await.map(ControlReply::FetchCatalogDelta)

@@ -242,6 +242,9 @@ family! {
     /// Closes the end of the query, whose sources ascend, and reads a page of it. Of a very long version and its previous value, the
     /// reply has only one.
     90 ReadVersions { query: VersionQuery, from: Option<VersionCursor>, is_for_previous: bool } -> VersionPage, repeatable;
+    /// Closes `until`, and replies with the tablet's last commit of rows or definitions, which may be later. Sent to any Raft tablet.
+    /// Needs the feature `exact_changes`.
+    92 FindLastCommit { until: Timestamp } -> Timestamp, repeatable;
     /// [`AllocateEpoch`] from a core that has a follower of the system tablet, whose term may stand for the read barrier.
     213 AllocateEpochWith { follower: FollowerTerm } -> Epoch, repeatable;
     /// Draws up to `count` values of an ordered sequence, as this `catalog` version or a later one defines it. `None` leaves that to

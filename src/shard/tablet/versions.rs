@@ -56,6 +56,12 @@ pub(crate) async fn find_written(
     join_all(finding.collect()).await.into_iter().flatten().collect()
 }
 
+/// The last commit of a tablet that commits nothing more up to `until`.
+pub(crate) async fn last_commit(tablet: &Tablet, until: Timestamp) -> Result<Timestamp> {
+    tablet.close_timestamp(until).await?;
+    Ok(tablet.transactions.lsm().last_commit())
+}
+
 /// Reads one page.
 pub(crate) async fn read(
     tablet: &Tablet,

@@ -61,6 +61,10 @@ const OPERATORS: &[(&str, &str)] = &[
     ("icregexeq", "~*"),
 ];
 
+const SNAPSHOT_VALUE: &str = "a snapshot as a value";
+const SNAPSHOT_VALUE_HINT: &str = "pg_current_wal_lsn() and pg_export_snapshot() name a point among the commits. For Debezium's \
+    incremental snapshots, set read.only to false and use a signal table.";
+
 /// Missing features, with the names of their functions. A `*` stands for the rest of a name, or for its start.
 const MISSING: &[(&str, &str)] = &[
     ("a query as an argument of text search", "ts_stat ts_rewrite"),
@@ -76,12 +80,11 @@ const MISSING: &[(&str, &str)] = &[
     ("the privileges of any object by its address", "pg_get_acl"),
     ("TOAST", "pg_column_toast_chunk_id"),
     ("seeding random()", "setseed"),
-    ("a snapshot as a value", "txid_current_snapshot pg_current_snapshot txid_snapshot_* pg_snapshot_*"),
+    (SNAPSHOT_VALUE, "txid_current_snapshot pg_current_snapshot txid_snapshot_* pg_snapshot_* *_visible_in_snapshot"),
     ("a file of the write-ahead log", "pg_walfile_* pg_switch_wal pg_ls_waldir"),
     ("a physical replication slot", "pg_create_physical_replication_slot pg_sync_replication_slots"),
     ("copying a replication slot", "pg_copy_*_replication_slot"),
     ("reading a slot without a replication connection", "pg_logical_slot_*"),
-    ("a message in the stream of changes", "pg_logical_emit_message"),
 ];
 
 impl Binder<'_> {
@@ -97,7 +100,10 @@ impl Binder<'_> {
             MISSING.iter().find(|(_, names)| names.split(' ').any(|pattern| fits(name, pattern)))
         {
             let error = self.unsupported(&format!("{feature}, as in the function {name},"), span);
-            return Err(error.with_hint("In psql, \\dfS lists the functions that exist."));
+            return Err(error.with_hint(match *feature {
+                SNAPSHOT_VALUE => SNAPSHOT_VALUE_HINT,
+                _ => "In psql, \\dfS lists the functions that exist.",
+            }));
         }
         if name == "casefold" && arguments.len() == 1 {
             self.context.statistics.require_recent_sql()?;

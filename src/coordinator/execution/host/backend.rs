@@ -13,10 +13,7 @@ use crate::{
         execution::{
             Execution,
             admission::clock::before_nested_reads,
-            views::{
-                server_views::node_totals,
-                statistics_views::{Counters, timestamp},
-            },
+            views::statistics_views::{Counters, timestamp},
         },
         state::{activity::cluster_activity::ClusterActivity, shared::Core, transaction::snapshots},
     },
@@ -75,7 +72,6 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
             )
             .await
         }
-        BackendCall::LogPosition => Ok(Value::bytea(node_totals(core, ["log_position"]).await?[0].to_be_bytes())),
         BackendCall::ConfirmClock => confirm_clock(core, session).await,
         BackendCall::ExportSnapshot => Err(Error::internal("a snapshot is exported without its transaction")),
         BackendCall::StartTime => Ok(timestamp(core.started_micros)),

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Some metrics, each summed over the cores of this node.
-pub async fn node_totals<const COUNT: usize>(core: &Core, names: [&str; COUNT]) -> Result<[u64; COUNT]> {
+async fn node_totals<const COUNT: usize>(core: &Core, names: [&str; COUNT]) -> Result<[u64; COUNT]> {
     let (router, mut totals) = (core.shard.router(), [0; COUNT]);
     let cores = router.topology().members.get(&router.node()).map_or(1, |member| member.cores);
     for id in 0..cores {

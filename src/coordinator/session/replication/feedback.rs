@@ -9,8 +9,10 @@ use std::time::Duration;
 
 /// The longest time without a keepalive, as in a long round.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Some clients confirm only commits. After this long without one, their slot follows the stream, or it would expire.
+/// Some clients confirm only commits. After this long without one, their slot follows the stream, so that it releases old versions.
 const IDLE_AFTER: Duration = Duration::from_secs(60);
+/// Without `wal_sender_timeout`, a client that is silent for so long stays connected, but no longer keeps its slot valid.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// How far the sender and its client are.
 #[derive(Default)]
@@ -22,6 +24,8 @@ pub struct Feedback {
     last_commit: Timestamp,
     last_commit_at: Duration,
     in_transaction: bool,
+    /// Whether a round has ended, and the next has not brought a transaction yet.
+    has_all: bool,
     /// Then its slot never passes what it has confirmed, which it may check when it starts again.
     confirms_keepalives: bool,
     surplus: Surplus,
@@ -54,8 +58,17 @@ impl Feedback {
         self.confirmed
     }
 
+    /// Whether the client has been sent everything, and answers.
+    pub fn is_served(&self, now: Duration) -> bool {
+        self.has_all && now < self.heard_at + self.patience()
+    }
+
+    fn patience(&self) -> Duration {
+        self.timeout.unwrap_or(SILENCE_MAX)
+    }
+
     pub fn begin(&mut self) {
-        self.in_transaction = true;
+        (self.in_transaction, self.has_all) = (true, false);
     }
 
     pub fn commit(&mut self, position: Timestamp, now: Duration) {
@@ -65,7 +78,7 @@ impl Feedback {
 
     /// A round has ended. A subscriber that synchronises a table waits for the keepalive that says so.
     pub fn close(&mut self, position: Timestamp, now: Duration) {
-        (self.sent, self.keepalive_at) = (self.sent.max(position), now);
+        (self.sent, self.keepalive_at, self.has_all) = (self.sent.max(position), now, true);
         self.surplus.note_keepalive(self.sent);
         if !self.confirms_keepalives && self.confirmed >= self.last_commit && now >= self.last_commit_at + IDLE_AFTER {
             self.confirmed = self.sent;
@@ -84,7 +97,7 @@ impl Feedback {
 
     /// If a keepalive is due: its position, and whether it asks for a reply.
     pub fn keepalive(&mut self, now: Duration) -> Option<(Timestamp, bool)> {
-        let asks = !self.awaits_reply && self.timeout.is_some_and(|timeout| now >= self.heard_at + timeout / 2);
+        let asks = !self.awaits_reply && now >= self.heard_at + self.patience() / 2;
         if !asks && now < self.keepalive_at {
             return None;
         }
@@ -101,5 +114,27 @@ impl Feedback {
     /// How often the sender must look at the clock.
     pub fn tick(&self) -> Duration {
         self.timeout.map_or(KEEPALIVE_INTERVAL, |timeout| KEEPALIVE_INTERVAL.min(timeout / 8))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_served_while_it_has_everything_and_answers() {
+        let at = Duration::from_secs;
+        let mut feedback = Feedback::new(Timestamp(1000), Timestamp(1000), None, at(0));
+        assert!(!feedback.is_served(at(0)));
+        feedback.begin();
+        feedback.commit(Timestamp(2000), at(1));
+        assert!(!feedback.is_served(at(1)), "the backlog may have more");
+        feedback.close(Timestamp(3000), at(1));
+        assert!(feedback.is_served(at(59)) && !feedback.is_served(at(60)));
+        assert_eq!(feedback.keepalive(at(30)), Some((Timestamp(3000), true)));
+        feedback.receive(&Status::default(), at(31));
+        assert!(feedback.is_served(at(60)));
+        feedback.begin();
+        assert!(!feedback.is_served(at(60)));
     }
 }

@@ -34,8 +34,6 @@ pub enum BackendCall {
     ConfirmClock,
     ExportSnapshot,
     StartTime,
-    /// The bytes that the logs of this node have taken since they were created.
-    LogPosition,
     /// Of the session's own client.
     ClientAddress,
     ClientPort,

@@ -1,6 +1,6 @@
 //! The functions and operators of `pg_lsn`.
 
-use super::{Call, backend::BackendCall};
+use super::{Call, slots::SlotCall};
 use crate::{
     base::{
         numeric,
@@ -19,7 +19,9 @@ use crate::{
 
 /// A commit is answered when it is durable, so the three positions that PostgreSQL tells apart are one.
 const fn current(name: &'static str) -> Entry {
-    scalar(name, &[], LSN, |_, _| host::call(HostCall::Backend(BackendCall::LogPosition))).volatile().on_coordinator()
+    scalar(name, &[], LSN, |_, _| host::call(HostCall::Slot(Box::new(SlotCall::EndOfStream))))
+        .volatile()
+        .on_coordinator()
 }
 
 pub(crate) const ENTRIES: &[Entry] = &[
@@ -38,7 +40,7 @@ fn distance(_: &Call<'_>, values: &[Value]) -> Result<Value> {
     Ok(Value::Numeric(numeric::parse(&(position(0) - position(1)).to_string())?))
 }
 
-/// The position so many bytes further in one direction, rounded.
+/// The position so much further in one direction, rounded.
 fn moved(position: &Value, bytes: &Value, direction: f64) -> Result<Value> {
     let written = to_text(bytes, DataType::of(TypeKind::Numeric));
     let (whole, fraction) = written.split_once('.').unwrap_or((&written, ""));

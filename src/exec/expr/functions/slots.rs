@@ -24,10 +24,16 @@ const VOID: Slot = Slot::Exact(DataType::of(TypeKind::Void));
 /// What these functions ask for.
 #[derive(Clone, Debug)]
 pub enum SlotCall {
-    Create { name: String, plugin: String, is_temporary: bool },
+    Create {
+        name: String,
+        plugin: String,
+        is_temporary: bool,
+    },
     Drop(String),
     Advance(String, Timestamp),
     Position,
+    /// `pg_current_wal_lsn()`.
+    EndOfStream,
 }
 
 const fn hosted(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {

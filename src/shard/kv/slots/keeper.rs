@@ -150,9 +150,12 @@ impl Keeper {
         self.update_ledger(kv, table, &slots, generation).await?;
         let settings = kv.router().topology().settings;
         for slot in slots.iter().filter(|slot| slot.invalidation.is_none()) {
+            // A reader that has all changes can take as long as its lease to store that again.
+            let grace =
+                if slot.reader.is_some() && slot.served_millis.is_some() { SILENCE_MAX } else { Duration::ZERO };
             let cause = (slot.invalidation(kv))
                 .or((slot.confirmed.at < horizon).then_some(Invalidation::HistoryLost))
-                .or((slot.lag(present) > settings.slot_retention()).then_some(Invalidation::TooOld))
+                .or((slot.neglect(present) > settings.slot_retention() + grace).then_some(Invalidation::TooOld))
                 .or((slot.retained_bytes(present) > settings.slot_bytes()).then_some(Invalidation::TooLarge));
             if let Some(cause) = cause {
                 invalidate(kv, slot, cause).await?;

@@ -11,11 +11,13 @@
 mod holder;
 pub(crate) mod keeper;
 mod ledger;
+mod positions;
 mod reader;
 mod rows;
 mod status;
 
 pub use holder::{Client, Holder, TemporarySlot, TemporarySlots};
+pub use positions::{end_of_stream, last_end_of_stream, position, present};
 pub use reader::{SlotReader, acquire};
 pub use status::{Invalidation, SlotStatus, SlotTotals, list};
 
@@ -24,14 +26,14 @@ use crate::{
     base::{
         boxed::{Boxed, boxed},
         features::Feature,
-        ids::{DatabaseId, NodeId, Seat, ShardId, TabletId},
+        ids::{DatabaseId, NodeId, Seat, ShardId},
         join::join_all,
         sqlstate::SqlState,
         time::Timestamp,
         write::Write,
     },
     cluster::{
-        Change, Mode,
+        Change,
         slots::{HoldChange, SlotHold},
     },
     env::signal::Signal,
@@ -40,6 +42,7 @@ use crate::{
     txn::Snapshot,
 };
 use ledger::Ledger;
+use positions::sealed_snapshot;
 use rows::{Slot, SlotTable, conflict, missing};
 use std::{
     cell::{Cell, RefCell},
@@ -48,8 +51,6 @@ use std::{
 
 /// The slots of a cluster, invalid ones included.
 pub const SLOTS_MAX: usize = 64;
-/// How long a position waits for a tablet's leader. An election is over sooner.
-const SEAL_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The only output plugin.
 pub const PLUGIN: &str = "pgoutput";
 const NAME_BYTES_MAX: usize = 63;
@@ -141,6 +142,7 @@ async fn try_create(kv: &Kv, new: &NewSlot, tried: &RefCell<Vec<Timestamp>>) -> 
         restarts: hold.restarts(),
         confirmed: table.ledger.present(position, now),
         sent: position,
+        served_millis: None,
         totals: SlotTotals::default(),
         owner: temporary.as_ref().map(|guard| Holder::new(kv, &guard.0, new.client.clone())),
         reader: None,
@@ -234,49 +236,6 @@ pub fn check_inactive(kv: &Kv, database: DatabaseId) -> Boxed<'_, Result<()>> {
             .with_hint(format!("End the session that uses slot \"{}\".", slot.name)))
     };
     boxed(once_released(kv, attempt))
-}
-
-/// A timestamp at or after every acknowledged commit. Later commits may lie below it too.
-pub fn present(kv: &Kv) -> Boxed<'_, Result<Timestamp>> {
-    boxed(async move {
-        with_retries(kv, async || kv.catch_up().await).await?;
-        Ok(kv.router().tablets().clock().next())
-    })
-}
-
-/// A position at or after every acknowledged commit, and before every later one.
-pub fn position(kv: &Kv) -> Boxed<'_, Result<Timestamp>> {
-    boxed(async move {
-        let position = present(kv).await?;
-        seal(kv, position).await.map(|_| position)
-    })
-}
-
-/// A current snapshot below which no later write commits. A slot that began at any other could skip such a write.
-fn sealed_snapshot(kv: &Kv) -> Boxed<'_, Result<Snapshot>> {
-    boxed(async move {
-        kv.catch_up().await?;
-        // No two slots get the same position.
-        kv.router().tablets().clock().next();
-        let snapshot = kv.router().tablets().own().begin_snapshot();
-        snapshot.note_sealed(seal(kv, snapshot.timestamp()).await?);
-        Ok(snapshot)
-    })
-}
-
-/// Seals the tablets that streams read, or fails. Returns the others that stay unsealed.
-async fn seal(kv: &Kv, at: Timestamp) -> Result<Vec<TabletId>> {
-    let (router, seals) = (kv.router(), kv.control().seals());
-    let mut unsealed = seals.seal_at(at).await?;
-    let (used, topology) = (router.catalog().tablets(), router.topology());
-    let is_streamed = |tablet: &mut TabletId| used.contains(tablet) && topology.pool_of(*tablet).mode == Mode::Raft;
-    let streamed = Vec::from_iter(unsealed.extract_if(.., is_streamed));
-    let Some(&tablet) = streamed.first() else { return Ok(unsealed) };
-    match router.env().timeout(SEAL_WAIT_MAX, seals.seal_tablets(at, streamed.into_iter())).await {
-        Some(Ok(())) => Ok(unsealed),
-        _ => Err(Error::new(SqlState::SERIALIZATION_FAILURE, format!("tablet {tablet} does not answer"))
-            .with_hint("A position needs all Raft tablets. Try again when `distdb status` shows them available.")),
-    }
 }
 
 /// Invalidates all slots, before changes that they may need are lost.

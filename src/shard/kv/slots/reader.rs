@@ -4,13 +4,15 @@
 //! A reader that cannot read the row gives up before the keeper hands the slot to another.
 
 use super::{
-    Client, Holder, SlotTotals, change_hold, once_released, require_free,
+    Client, Holder, SlotTotals, change_hold, once_released,
+    positions::sealed_snapshot,
+    require_free,
     rows::{Slot, SlotTable, conflict, missing},
-    sealed_snapshot,
 };
 use crate::{
     base::{
         boxed::{Boxed, boxed},
+        features::Feature,
         ids::DatabaseId,
         sqlstate::SqlState,
         time::Timestamp,
@@ -43,6 +45,8 @@ struct Lease {
     confirmed: Cell<Timestamp>,
     sent: Cell<Timestamp>,
     totals: Cell<SlotTotals>,
+    /// Whether the reader has had all changes since the row was last written.
+    was_served: Cell<bool>,
     renewed: Cell<Duration>,
     failure: OnceCell<Error>,
     is_released: Cell<bool>,
@@ -93,8 +97,9 @@ async fn try_acquire(
     table.commit(vec![slot.put()?]).await?;
     let (confirmed, sent, renewed) = (Cell::new(slot.confirmed.at), Cell::new(slot.sent), Cell::new(began));
     let totals = Cell::new(slot.totals);
-    let (failure, is_released, ended) = Default::default();
-    Ok((Lease { kv: kv.clone(), slot, confirmed, sent, totals, renewed, failure, is_released, ended }, registration))
+    let (was_served, failure, is_released, ended) = Default::default();
+    let kv = kv.clone();
+    Ok((Lease { kv, slot, confirmed, sent, totals, was_served, renewed, failure, is_released, ended }, registration))
 }
 
 impl SlotReader {
@@ -106,6 +111,11 @@ impl SlotReader {
     /// Notes how far the stream has been sent, for the system views.
     pub fn sent(&self, position: Timestamp) {
         self.lease.sent.set(self.lease.sent.get().max(position));
+    }
+
+    /// Notes that the client is there and has all changes, so that `slot-retention` counts from now on.
+    pub fn served(&self) {
+        self.lease.was_served.set(self.lease.kv.router().is_enabled(Feature::ExactChanges));
     }
 
     /// Adds to what has been sent, for the system views.
@@ -198,15 +208,21 @@ impl Lease {
             return if releases && slot.confirmed.at >= confirmed { Ok(()) } else { Err(self.fail(self.lapsed())) };
         }
         self.renewed.set(began);
-        if !releases && (slot.confirmed.at, slot.sent, slot.totals) == (confirmed, sent, totals) {
+        let was_served = self.was_served.get();
+        if !releases && !was_served && (slot.confirmed.at, slot.sent, slot.totals) == (confirmed, sent, totals) {
             return Ok(());
+        }
+        if was_served {
+            slot.served_millis = Some(table.present.millis);
         }
         if confirmed > slot.confirmed.at {
             slot.confirmed = table.ledger.mark_of(confirmed, table.present);
         }
         (slot.sent, slot.totals, slot.used_micros) = (sent, totals, env.wall_micros());
         slot.reader.take_if(|_| releases);
-        table.commit(vec![slot.put()?]).await
+        table.commit(vec![slot.put()?]).await?;
+        self.was_served.update(|is_set| is_set && !was_served);
+        Ok(())
     }
 
     fn check(&self) -> Result<()> {

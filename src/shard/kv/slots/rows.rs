@@ -37,6 +37,9 @@ pub(super) struct Slot {
     pub restarts: u64,
     pub confirmed: Mark,
     pub sent: Timestamp,
+    /// The ledger's time when a reader last had all changes, confirmed or not. Needs the feature `exact_changes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served_millis: Option<u64>,
     #[serde(default)]
     pub totals: SlotTotals,
     /// The session of a temporary slot.
@@ -100,6 +103,12 @@ impl Slot {
         Duration::from_millis(present.millis.saturating_sub(self.confirmed.millis))
     }
 
+    /// The lag, or the time since a reader had all changes if that is shorter.
+    pub fn neglect(&self, present: Mark) -> Duration {
+        let since = self.confirmed.millis.max(self.served_millis.unwrap_or(0));
+        Duration::from_millis(present.millis.saturating_sub(since))
+    }
+
     pub fn retained_bytes(&self, present: Mark) -> u64 {
         present.bytes.saturating_sub(self.confirmed.bytes)
     }
@@ -130,7 +139,11 @@ impl<'k> SlotTable<'k> {
         if super::check_name(name).is_err() {
             return Ok(None);
         }
-        boxed(self.transaction.get(Slot::key(name))).await?.map(|row| decode(&row)).transpose()
+        self.row(Slot::key(name)).await?.map(|row| decode(&row)).transpose()
+    }
+
+    pub async fn row(&mut self, key: Vec<u8>) -> Result<Option<Vec<u8>>> {
+        boxed(self.transaction.get(key)).await
     }
 
     /// All rows, ordered by name.

@@ -27,7 +27,7 @@ use super::retention::{Gone, Provisional, Resolution, View};
 use super::statistics::Counters;
 use super::version::{Sealed, Snapshot, Version};
 use super::warm::Warming;
-use crate::base::{row::long::Unread, time::Timestamp};
+use crate::base::{key::is_bookkeeping, row::long::Unread, time::Timestamp};
 use crate::env::Env;
 use crate::env::signal::Signal;
 use crate::error::{Error, Result};
@@ -99,6 +99,8 @@ pub struct Engine {
     pub account: Account,
     /// The latest timestamp written since the tree was opened.
     pub newest_applied: Cell<Timestamp>,
+    /// See [`Lsm::last_commit`](super::Lsm::last_commit), which adds the commits of provisional versions.
+    pub last_commit: Cell<Timestamp>,
     pub scratch: RefCell<Scratch>,
     /// Images that wait for a sealed memtable to be in tables.
     images: RefCell<Vec<(Rc<Memtable>, Imaging)>>,
@@ -118,6 +120,8 @@ impl Engine {
         long.note_tables(&version);
         let active = store.memory.memtable(options.memtable_bytes.min(store.memory.even_memtable_bytes()));
         let snapshot = Rc::new(Snapshot::new(active, Vec::new(), Rc::new(version)));
+        // Compaction may have dropped a commit up to the horizon.
+        let last_commit = newest.max(state.horizon).max(snapshot.deleted.last().unwrap_or_default());
         Engine {
             env: env.clone(),
             account: Account::new(store.memory.clone()),
@@ -125,6 +129,7 @@ impl Engine {
             recent: RecentWrites::default(),
             warming: Warming::default(),
             newest_applied: Cell::default(),
+            last_commit: Cell::new(last_commit),
             store,
             history: RefCell::new(vec![Rc::downgrade(&snapshot)]),
             snapshot: RefCell::new(snapshot),
@@ -209,8 +214,11 @@ impl Engine {
             let (snapshot, resident) = (self.snapshot.borrow(), memory.resident());
             let active = &snapshot.active;
             let provisional = self.options.retention.provisional.borrow();
-            if provisional.get(at).is_some() {
-                active.note_provisional(at);
+            // The next value of `last_commit`, if one of the keys counts.
+            let mut last_commit = self.last_commit.get();
+            match provisional.get(at) {
+                Some(_) => active.note_provisional(at),
+                None => last_commit = last_commit.max(at),
             }
             let (undecided, row_lists) = (self.cleanup.gaps.note_batch(at), self.cleanup.gaps.row_lists.wanting(at));
             let counted = writes.into_iter().inspect(|&(key, value)| {
@@ -218,6 +226,9 @@ impl Engine {
                 row_lists.inspect(|lists| lists.note_write(key, at, value.is_some()));
                 if value.is_none() {
                     self.cleanup.note_delete(key);
+                }
+                if !is_bookkeeping(key) {
+                    self.last_commit.set(last_commit);
                 }
                 self.long.note_key(key);
                 self.recent.note_write(key, at, &provisional);
@@ -258,6 +269,9 @@ impl Engine {
     /// Deletes a range of keys for all readers from now on. Call `apply` in the same step.
     pub fn delete_range(&self, range: Rc<DeletedRange>) {
         let Snapshot { active, sealed, version, .. } = &*self.current();
+        if !is_bookkeeping(&range.start) {
+            self.last_commit.update(|last| last.max(range.at));
+        }
         active.delete_range(range);
         self.install(Snapshot::new(active.clone(), sealed.clone(), version.clone()));
     }

@@ -416,6 +416,13 @@ impl Lsm {
         commits.fold(versions.max(engine.options.retention.horizon.get()), Timestamp::max)
     }
 
+    /// The time of the latest commit that has written more than [bookkeeping](crate::base::key::is_bookkeeping). If that is in the
+    /// SSTables which the tree was opened with, this is only an upper bound.
+    pub fn last_commit(&self) -> Timestamp {
+        let engine = self.engine();
+        engine.last_commit.get().max(engine.options.retention.provisional.borrow().last_commit())
+    }
+
     /// Whether anything is in memory alone: versions, or what became of them.
     pub fn holds_unflushed(&self) -> bool {
         let engine = self.engine();

@@ -59,6 +59,7 @@ pub struct Provisional {
     /// The last ones. The latest is the first.
     decided: VecDeque<Decision>,
     writers: Writers,
+    last_commit: Timestamp,
 }
 
 impl Provisional {
@@ -84,7 +85,13 @@ impl Provisional {
             let writer = versions.iter().fold(WriterSet::default(), |all, at| all | self.writers.remove(*at));
             self.decided.push_front(Decision { versions: *oldest..=*newest, writer, committed });
             self.decisions += 1;
+            self.last_commit = self.last_commit.max(committed.unwrap_or_default());
         }
+    }
+
+    /// The latest commit of any provisional version, also of a forgotten one.
+    pub(super) fn last_commit(&self) -> Timestamp {
+        self.last_commit
     }
 
     /// The number of the last decision.

@@ -250,6 +250,9 @@ impl Feed {
             page.obstacle = cursor.stream.obstacle().map(|error| error.message().to_owned());
         }
         self.slot.sent(cursor.position);
+        if page.is_caught_up {
+            self.slot.served();
+        }
         let catalog = shard.catalog();
         if std::mem::replace(&mut self.catalog_version, catalog.version()) != catalog.version() {
             let tables = parts_of(&catalog).into_iter().filter(|part| part.index == IndexId::PRIMARY);
@@ -285,7 +288,7 @@ impl Cursor {
                     page.samples.extend(self.sample.take());
                 }
                 Event::Closed(position) => (self.position, page.is_caught_up) = (position, true),
-                Event::Truncate(_) | Event::Row { .. } => {
+                Event::Truncate { .. } | Event::Message { .. } | Event::Row { .. } => {
                     return Err(Error::internal("a backup has got a decoded change"));
                 }
             }
