@@ -46,7 +46,7 @@ impl FollowFlags {
 }
 
 /// The names of tables in it may have control characters.
-fn warn(warning: &Error) {
+pub fn warn(warning: &Error) {
     let shown = Error::new(warning.state(), printable(warning.message()));
     let shown = warning.detail().into_iter().fold(shown, |shown, detail| shown.with_detail(printable(detail)));
     complain(&say("warning", &warning.hint().into_iter().fold(shown, |shown, hint| shown.with_hint(hint))));

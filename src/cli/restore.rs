@@ -1,18 +1,18 @@
 //! `distdb restore`: a backup becomes a node that can be started, fills an empty cluster, or gives one table or database back.
 
 use super::{
-    complain,
     door::Door,
+    follow::warn,
     http,
     inspect::damaged,
     progress::{bytes, with_bar},
-    say, show,
+    show,
     store::{Location, StoreFlags},
     table::printable,
 };
 use crate::{
     Error, Result,
-    base::sqlstate::SqlState,
+    base::{ids::TableId, sqlstate::SqlState},
     config,
     node::backup::{
         self, Restored,
@@ -149,7 +149,7 @@ impl Restore {
             Some(source) => logical::restore_to_folder(source, &data, &logs, watch),
             None => backup::restore(from, &data, &logs, watch),
         })?;
-        warn_of_skipped(source.iter().flat_map(|source| source.skipped()));
+        source.into_iter().for_each(|source| warn_of_tables(source, |_| true));
         show(&render(&restored, &data, own_logs.then_some(&logs)));
         Ok(())
     }
@@ -166,6 +166,7 @@ fn one_table(source: &dyn Source, choice: &logical::TableChoice, post: logical::
     let (done, rows) = with_bar("restoring", |watch| logical::restore_table_from(source, choice, post, watch))?;
     show(&format!("restored {} from {}: {rows} rows\n", printable(&done.name), source.path().display()));
     done.notes.iter().flatten().for_each(|note| show(&format!("note: {}\n", printable(note))));
+    warn_of_tables(source, |table| table == done.table);
     Ok(())
 }
 
@@ -175,7 +176,7 @@ fn one_database(source: &dyn Source, choice: &logical::TableChoice, post: logica
     let (name, from) = (printable(&done.name), source.path());
     show(&format!("restored database {name} from {}: {tables} tables with {rows} rows\n", from.display()));
     done.notes.iter().flatten().for_each(|note| show(&format!("note: {}\n", printable(note))));
-    warn_of_skipped(source.skipped().into_iter().filter(|part| done.tables.contains(&part.table)));
+    warn_of_tables(source, |table| done.tables.contains(&table));
     Ok(())
 }
 
@@ -188,15 +189,17 @@ fn whole_cluster(source: &dyn Source, post: logical::Post<'_>) -> Result<()> {
         source.path().display(),
         bytes(size)
     ));
-    warn_of_skipped(source.skipped());
+    warn_of_tables(source, |_| true);
     Ok(())
 }
 
-fn warn_of_skipped(skipped: impl IntoIterator<Item = logical::Part>) {
-    for table in skipped {
-        let message = format!("{} is empty: it was unavailable when the backup was made", printable(&table.name));
+/// Names the restored tables that lack rows of the restored moment. `is_restored` gets their ids in the backup.
+fn warn_of_tables(source: &dyn Source, is_restored: impl Fn(TableId) -> bool) {
+    source.table_warnings().iter().filter(|(table, _)| is_restored(*table)).for_each(|(_, warning)| warn(warning));
+    for part in source.skipped().into_iter().filter(|part| is_restored(part.table)) {
+        let message = format!("{} is empty: it was unavailable when the backup was made", part.name);
         let hint = "Foreign keys to it are NOT VALID. `distdb restore --table` gets its rows from an earlier backup.";
-        complain(&say("warning", &Error::new(SqlState::WARNING, message).with_hint(hint)));
+        warn(&Error::new(SqlState::WARNING, message).with_hint(hint));
     }
 }
 

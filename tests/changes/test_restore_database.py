@@ -2,6 +2,7 @@
 
 import difflib
 import json
+import re
 import sys
 from contextlib import closing
 from http.client import HTTPConnection
@@ -9,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from servers import HOST, PATIENCE_SECONDS, Node, Servers, main
+from test_follow import Backup, stop
 
 RELATIONS = ["customers", "app.orders", "log", "happy", "totals", "led", "pages", "sessions", "with_mood()"]
 QUERIES = [
@@ -162,5 +164,31 @@ def cluster(servers: Servers) -> None:
     check_copy(servers, third, "shop2", said, expected)
 
 
+def messages(servers: Servers) -> None:
+    """A restore of a part speaks only of that part, and names what it leaves out."""
+    node, backup = servers.cluster()[0], Backup(servers)
+    node.sql("CREATE DATABASE other")
+    node.sql("CREATE TABLE far (id int PRIMARY KEY) WITH (replication = 'leader')", "other")
+    node.sql("CREATE TABLE led (id int PRIMARY KEY) WITH (replication = 'leader')")
+    node.sql("CREATE TABLE many (id int PRIMARY KEY) WITH (replication = 'multi')")
+    node.sql("CREATE TABLE plain (id int PRIMARY KEY); CREATE VIEW seen AS SELECT * FROM plain")
+    node.sql('CREATE PUBLICATION one FOR TABLE plain; CREATE PUBLICATION "Two" FOR TABLE plain WHERE (id > 0)')
+    follower = backup.follow(node)
+    node.sql("INSERT INTO plain VALUES (1)")
+    stop(follower)
+    for flags, tables in [
+        (["--table", "led", "--as", "led2"], ["distdb.public.led"]),
+        (["--database", "other", "--as", "other2"], ["other.public.far"]),
+        (["--database", "distdb", "--as", "copy"], ["distdb.public.led", "distdb.public.many"]),
+        (["--data-dir", "all"], ["distdb.public.led", "distdb.public.many", "other.public.far"]),
+        (["--table", "plain", "--as", "plain2"], []),
+    ]:
+        target = [] if "--data-dir" in flags else ["--http-port", str(node.http_port)]
+        said = backup.command("restore", *flags, *target)
+        assert sorted(re.findall(r"(\S+) is covered only", said)) == tables, said
+    users = sorted(re.findall("note: (.*) depended on the table", said))
+    assert users == ['publication "Two"', "publication one", "view public.seen"], said
+
+
 if __name__ == "__main__":
-    sys.exit(main([single_node, cluster]))
+    sys.exit(main([single_node, cluster, messages]))

@@ -18,10 +18,12 @@ pub(super) fn qualified(catalog: &Catalog, oid: u32) -> String {
     qualified_name(catalog, oid).unwrap_or_default()
 }
 
-/// `schema.name` as SQL text.
+/// `schema.name` as SQL text, or only the name of an object outside the schemas, such as a publication.
 pub(super) fn in_sql(catalog: &Catalog, oid: u32) -> String {
-    let [_, schema, name] = path(catalog, oid).unwrap_or_default();
-    format!("{}.{}", quote(schema), quote(name))
+    match path(catalog, oid) {
+        Some([_, schema, name]) => format!("{}.{}", quote(schema), quote(name)),
+        None => quote(catalog.object(oid).and_then(|object| catalog.name_of(object)).unwrap_or_default()),
+    }
 }
 
 /// The only table of the backup whose qualified name ends with `written`.

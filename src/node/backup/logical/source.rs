@@ -47,6 +47,11 @@ pub trait Source {
         FORMAT
     }
 
+    /// How some of its tables differ from their state at the timestamp.
+    fn table_warnings(&self) -> &[(TableId, Error)] {
+        &[]
+    }
+
     /// The catalog to publish, if the sequences of [`Source::catalog`] may be behind the rows of these tables.
     fn corrected_catalog(&self, _tables: &BTreeSet<TableId>) -> Result<Option<Vec<u8>>> {
         Ok(None)

@@ -51,7 +51,7 @@ pub(super) fn origin<'c>(saved: &'c Catalog, catalog: &Catalog, table: &Table) -
 }
 
 /// Adapts the tables outside the stream, and those that refer to them. Returns a warning for each.
-pub(super) fn fit_other_tables(catalog: &mut Catalog, saved: &Catalog, saved_at: &str) -> Vec<Error> {
+pub(super) fn fit_other_tables(catalog: &mut Catalog, saved: &Catalog, saved_at: &str) -> Vec<(TableId, Error)> {
     let mut warnings = Vec::new();
     for part in parts_of(catalog).into_iter().filter(|part| part.index == IndexId::PRIMARY) {
         let Some(mut table) = catalog.table(part.table).map(|it| Table::clone(it)) else { continue };
@@ -72,7 +72,7 @@ pub(super) fn fit_other_tables(catalog: &mut Catalog, saved: &Catalog, saved_at:
                 "Name a full backup in `distdb restore --table` to get the table as it was then.",
             ),
         };
-        warnings.push(if notes.is_empty() { found } else { found.with_detail(notes.join(" ")) });
+        warnings.push((table.id, if notes.is_empty() { found } else { found.with_detail(notes.join(" ")) }));
         catalog.put_table(table);
     }
     warnings

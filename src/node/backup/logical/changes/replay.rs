@@ -36,8 +36,9 @@ const PIECE_BYTES: usize = 256 << 10;
 
 /// The state at a [`Moment`].
 pub struct Replay {
-    /// Where it may differ from the state that the cluster had.
+    /// Why it may be another moment than the user means.
     pub warnings: Vec<Error>,
+    table_warnings: Vec<(TableId, Error)>,
     timestamp: Timestamp,
     catalog: Catalog,
     base: Saved,
@@ -77,16 +78,14 @@ impl Replay {
     /// Reads, verifies and sorts all changes that the moment needs.
     pub fn prepare(moment: Moment, watch: Watch) -> Result<Replay> {
         let mut changes = sort_changes(&moment, watch)?;
-        let Moment { mut warnings, timestamp, base, .. } = moment;
+        let Moment { warnings, timestamp, base, .. } = moment;
         let base_catalog = decode_catalog(&base.catalog()?)?;
         let mut catalog = catalog_after(&base_catalog, &mut changes)?;
-        warnings.extend(fit_other_tables(
-            &mut catalog,
-            &base_catalog,
-            &show(base.manifest.taken_at as i64 * 1_000_000),
-        ));
+        let saved_at = show(base.manifest.taken_at as i64 * 1_000_000);
+        let table_warnings = fit_other_tables(&mut catalog, &base_catalog, &saved_at);
         let base_parts = base.manifest.parts.iter().map(|it| (it.part.table, it.part.index)).zip(0..).collect();
-        Ok(Replay { warnings, timestamp, catalog, base, base_catalog, base_parts, changes: RefCell::new(changes) })
+        let changes = RefCell::new(changes);
+        Ok(Replay { warnings, table_warnings, timestamp, catalog, base, base_catalog, base_parts, changes })
     }
 
     /// The saved chunks and the sorted changes of a table or index.
@@ -173,6 +172,10 @@ impl Source for Replay {
 
     fn skipped(&self) -> Vec<Part> {
         Vec::new()
+    }
+
+    fn table_warnings(&self) -> &[(TableId, Error)] {
+        &self.table_warnings
     }
 
     fn send(&self, tables: &BTreeSet<TableId>, sink: Sink<'_>) -> Result<()> {
