@@ -45,7 +45,8 @@ a cluster does not. --keep deletes only backups that are known to be of the same
 Keep the directory on another disk than the node's, and copy it to another machine with `rsync -aH` to preserve the links.
 
 With s3://BUCKET/PREFIX, or with a key, the backup is logical and shares its chunks with the others there. Object storage needs \
-AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.";
+AWS_REGION or AWS_ENDPOINT_URL, or those settings in a profile. As in the AWS SDKs, the credentials come from AWS_ACCESS_KEY_ID and \
+AWS_SECRET_ACCESS_KEY, the profile, a web identity, or the role of the container or instance.";
 
 const EXAMPLES: &str = "\
 Examples:

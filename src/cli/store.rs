@@ -1,7 +1,7 @@
 //! The place that `backup`, `restore` and `scrub` are given: a directory or an `s3://` URL, and its key.
 
 use super::{
-    login::{read_secret, variable},
+    login::read_secret,
     s3::{Client, Settings},
 };
 use crate::{
@@ -72,7 +72,10 @@ impl StoreFlags {
         let store = match as_url(root) {
             None => Store::open_directory(root, key)?,
             Some(("s3", rest)) => {
-                let settings = Settings::read(rest, &variable)?;
+                let variables = std::env::vars_os();
+                let variables =
+                    variables.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+                let settings = Settings::read(rest, variables, std::env::home_dir())?;
                 let (root, timeout) = (settings.url("").into(), Duration::from_secs(self.s3_timeout.into()));
                 Store::open(root, Arc::new(Client::new(settings, timeout)?), key)?
             }

@@ -1,5 +1,7 @@
 """SeaweedFS with authentication, and a proxy that injects faults in front of it. Both listen only on loopback."""
 
+import base64
+import copy
 import hashlib
 import hmac
 import json
@@ -23,6 +25,7 @@ PARTS = ["s3", "master", "volume", "filer"]
 BUCKET = "backups"
 ACCESS_KEY = "test-access-key"
 SECRET_KEY = "test/secret+key"
+LOCK_HEADER = "x-amz-object-lock-retain-until-date"
 
 
 @dataclass
@@ -37,11 +40,29 @@ def error(status: int, code: str, message: str = "", headers: Mapping[str, str] 
     return Reply(status, body.encode(), dict(headers or {}))
 
 
+def content_md5(body: bytes) -> dict[str, str]:
+    return {"content-md5": base64.b64encode(hashlib.md5(body).digest()).decode()}
+
+
+def encoded(query: Mapping[str, str]) -> str:
+    return urlencode(sorted(query.items()), quote_via=quote)
+
+
+def signature(secret: str, now: str, scope: str, request: Sequence[str], headers: Mapping[str, str], hashed: str) -> str:
+    """Version 4. `request` has the method, the path and the encoded query."""
+    names = sorted(headers)
+    lines = [*request, *(f"{name}:{headers[name]}" for name in names), "", ";".join(names), hashed]
+    digest, key = hashlib.sha256("\n".join(lines).encode()), f"AWS4{secret}".encode()
+    for text in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{digest.hexdigest()}"]:
+        key = hmac.digest(key, text.encode(), "sha256")
+    return key.hex()
+
+
 class Weed:
     """A server with one empty bucket, while its `with` block runs. It needs 8 ports."""
 
     def __init__(self, folder: Path, ports: Sequence[int]) -> None:
-        self.folder, self.ports, self.port = folder, ports, ports[0]
+        self.folder, self.ports, self.port, self.bucket = folder, ports, ports[0], BUCKET
 
     def __enter__(self) -> Self:
         self.folder.mkdir()
@@ -84,27 +105,39 @@ class Weed:
         endpoint = f"http://{HOST}:{self.port}"
         return {"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
 
-    def send(self, method: str, target: str, body: bytes, host: str) -> Reply:
-        with closing(HTTPConnection(HOST, self.port, timeout=PATIENCE_SECONDS)) as http:
-            http.request(method, target, body or None, {"Host": host})
-            response = http.getresponse()
-            return Reply(response.status, response.read())
+    def locked_bucket(self) -> Self:
+        """A second bucket, whose objects nobody can delete for two days."""
+        locked = copy.copy(self)
+        locked.bucket = "locked"
+        assert locked.request("PUT", "", headers={"x-amz-bucket-object-lock-enabled": "true"}).status == 200
+        rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>2</Days></DefaultRetention></Rule>"
+        body = f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
+        locked.succeed("PUT", "", body.encode(), {"object-lock": ""})
+        return locked
 
-    def request(self, method: str, key: str, body: bytes = b"", query: Mapping[str, str] | None = None) -> Reply:
+    def send(self, method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
+        with closing(HTTPConnection(HOST, self.port, timeout=PATIENCE_SECONDS)) as http:
+            http.request(method, target, body or None, headers)
+            response = http.getresponse()
+            lock = response.getheader(LOCK_HEADER)
+            return Reply(response.status, response.read(), {LOCK_HEADER: lock} if lock else {})
+
+    def request(
+        self,
+        method: str,
+        key: str,
+        body: bytes = b"",
+        query: Mapping[str, str] | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> Reply:
         """Signs a request in its URL, and sends it."""
-        now, host = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), f"{HOST}:{self.port}"
-        scope, algorithm = f"{now[:8]}/us-east-1/s3/aws4_request", "AWS4-HMAC-SHA256"
-        signed = {"Algorithm": algorithm, "Credential": f"{ACCESS_KEY}/{scope}", "Date": now, "Expires": "900"}
-        pairs = {f"X-Amz-{name}": value for name, value in signed.items()} | {"X-Amz-SignedHeaders": "host"}
-        path, parameters = (
-            quote(f"/{BUCKET}/{key}"),
-            urlencode(sorted({**pairs, **(query or {})}.items()), quote_via=quote),
-        )
-        digest = hashlib.sha256(f"{method}\n{path}\n{parameters}\nhost:{host}\n\nhost\nUNSIGNED-PAYLOAD".encode())
-        signature = f"AWS4{SECRET_KEY}".encode()
-        for text in [*scope.split("/"), f"{algorithm}\n{now}\n{scope}\n{digest.hexdigest()}"]:
-            signature = hmac.digest(signature, text.encode(), "sha256")
-        return self.send(method, f"{path}?{parameters}&X-Amz-Signature={signature.hex()}", body, host)
+        now, headers = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), {"host": f"{HOST}:{self.port}", **(headers or {})}
+        scope, path = f"{now[:8]}/us-east-1/s3/aws4_request", quote(f"/{self.bucket}/{key}")
+        signed = {"Algorithm": "AWS4-HMAC-SHA256", "Credential": f"{ACCESS_KEY}/{scope}", "Date": now, "Expires": "900"}
+        signed["SignedHeaders"] = ";".join(sorted(headers))
+        parameters = encoded({f"X-Amz-{name}": value for name, value in signed.items()} | dict(query or {}))
+        proof = signature(SECRET_KEY, now, scope, [method, path, parameters], headers, "UNSIGNED-PAYLOAD")
+        return self.send(method, f"{path}?{parameters}&X-Amz-Signature={proof}", body, headers)
 
     def succeed(self, method: str, key: str, body: bytes = b"", query: Mapping[str, str] | None = None) -> bytes:
         reply = self.request(method, key, body, query)
@@ -133,14 +166,14 @@ class Weed:
 class Request:
     """What the proxy has received."""
 
-    def __init__(self, weed: Weed, method: str, target: str, host: str, body: bytes) -> None:
-        self.weed, self.method, self.target, self.host, self.body = weed, method, target, host, body
-        self.key = unquote(urlsplit(target).path).removeprefix(f"/{BUCKET}/")
+    def __init__(self, weed: Weed, method: str, target: str, headers: dict[str, str], body: bytes) -> None:
+        self.weed, self.method, self.target, self.headers, self.body = weed, method, target, headers, body
+        self.key = unquote(urlsplit(target).path).removeprefix(f"/{weed.bucket}/")
         self.query = dict(parse_qsl(urlsplit(target).query))
         self.kind = "LIST" if "list-type" in self.query else method
 
     def forward(self) -> Reply:
-        return self.weed.send(self.method, self.target, self.body, self.host)
+        return self.weed.send(self.method, self.target, self.body, self.headers)
 
     def sign_again(self, more: Mapping[str, str] | None = None) -> Reply:
         """Forwards it with the proxy's own signature."""
@@ -179,7 +212,8 @@ class Handler(BaseHTTPRequestHandler):
 
     def serve(self) -> None:
         length = int(self.headers.get("Content-Length", 0))
-        request = Request(self.server.weed, self.command, self.path, self.headers["Host"], self.rfile.read(length))
+        headers = {name.lower(): value for name, value in self.headers.items()}
+        request = Request(self.server.weed, self.command, self.path, headers, self.rfile.read(length))
         self.server.requests.append(request)
         reply = self.server.answer(request) if len(request.body) == length else None
         self.close_connection = reply is None or "Content-Length" in reply.headers
@@ -190,7 +224,7 @@ class Handler(BaseHTTPRequestHandler):
             self.end_headers()
             self.wfile.write(reply.body)
 
-    do_GET = do_PUT = do_DELETE = serve
+    do_GET = do_PUT = do_POST = do_DELETE = serve
 
     def log_message(self, format: str, *args: Any) -> None:
         pass

@@ -13,7 +13,7 @@ from html import escape
 from pathlib import Path
 from urllib.parse import quote_plus
 
-from object_storage import ACCESS_KEY, BUCKET, SECRET_KEY, Proxy, Reply, Request, Weed, error
+from object_storage import ACCESS_KEY, BUCKET, LOCK_HEADER, SECRET_KEY, Proxy, Reply, Request, Weed, content_md5, error
 from servers import HOST, PATIENCE_SECONDS, Node, Process, Servers, main
 from test_follow import Backup, check_small_backup, make_small_backup, stop
 
@@ -28,7 +28,7 @@ class Place:
 
     def __init__(self, servers: Servers, node: Node, proxy: Proxy, prefix: str) -> None:
         self.servers, self.node, self.proxy, self.weed = servers, node, proxy, proxy.weed
-        self.prefix, self.url = f"{prefix}/", f"s3://{BUCKET}/{prefix}"
+        self.prefix, self.url = f"{prefix}/", f"s3://{self.weed.bucket}/{prefix}"
         self.env = {**self.weed.environment(), "AWS_ENDPOINT_URL_S3": proxy.url}
 
     def run(self, *arguments: str | int | Path, fails: bool = False, env: dict[str, str] | None = None) -> str:
@@ -275,13 +275,20 @@ def passing_faults(place: Place) -> None:
 
     def alter_upload(request: Request) -> Reply:
         request.body += b"!"
-        return request.forward()
+        reply = request.forward()
+        assert b"BadDigest" in reply.body
+        return reply
+
+    def store_altered(request: Request) -> Reply:
+        request.body += b"!"
+        return request.sign_again()
 
     common: list[Callable[[Request], Reply | None]] = [lose_reply, cut_off, lambda _: error(503, "SlowDown")]
     common += [lambda _: error(200, "InternalError")]
     faults = {kind: list(common) for kind in ["GET", "PUT", "LIST", "DELETE"]}
     faults["PUT"] += [alter_upload, lambda _: error(400, "RequestTimeout"), lambda _: error(500, "InternalError")]
     faults["PUT"] += [lambda _: error(409, "OperationAborted"), lambda _: error(409, "ConditionalRequestConflict")]
+    faults["PUT"] += [store_altered]
     faults["DELETE"] += [lambda _: error(307, "TemporaryRedirect"), lambda _: error(400, "ThrottlingException")]
     faults["GET"] += [lambda _: Reply(502, b"<html>"), lambda _: Reply(429)]
     faults["LIST"] += [lambda it: Reply(200, it.forward().body.split(b"<Contents>")[0][:-1])]
@@ -315,7 +322,6 @@ def lasting_faults(place: Place) -> None:
     proxy, ended = place.proxy, threading.Event()
     says(place.backup(fails=True, env={"AWS_SECRET_ACCESS_KEY": "wrong"}), "403", "AWS_SECRET_ACCESS_KEY")
     says(place.backup(fails=True, env={"AWS_ACCESS_KEY_ID": ""}), "AWS_ACCESS_KEY_ID is not set")
-    says(place.backup(fails=True, env={"AWS_PROFILE": "work"}), "AWS_PROFILE is not supported")
     says(place.run("scrub", "--data-dir", "s3://absent/x", fails=True), "NoSuchBucket")
     for url in ["s3://", "s3://backups/a/../b", "s3://backups/a//b", f"s3://id:{KEY}@backups", "ftp://backups/a"]:
         says(place.run("backup", url, "--http-port", place.node.http_port, fails=True), "s3://BUCKET/PREFIX")
@@ -403,6 +409,45 @@ def follow(place: Place) -> None:
         place.scrub()
 
 
+def object_lock(place: Place) -> None:
+    """`ends` holds the locks that the test lets be shorter than the bucket's."""
+    weed, ends = place.weed, dict[str, float | None]()
+
+    def like_amazon(request: Request) -> Reply:
+        if request.kind == "PUT" and not content_md5(request.body).items() <= request.headers.items():
+            return error(400, "InvalidRequest", "Content-MD5 is required with Object Lock")
+        reply = request.forward()
+        if request.key in ends:
+            reply.headers.clear()
+            if hours := ends[request.key]:
+                reply.headers[LOCK_HEADER] = time.strftime("%FT%T.000Z", time.gmtime(time.time() + hours * 3600))
+        return reply
+
+    place.proxy.answer = like_amazon
+    written, _ = counts(place.backup())
+    assert counts(place.backup()) == (0, written)
+    # More than half of the two days is left, less than half, nothing, or the chunk is older than the bucket's rule.
+    chunks = place.keys("data/")
+    ends.update(zip(chunks, [30, 18, -1, None], strict=False))
+    assert counts(place.backup("--keep", 1)) == (3, written - 3)
+    assert set(chunks) - set(place.keys("data/")) == set(chunks[1:4]) and len(place.keys("backup-")) == 1
+    assert not place.unused_chunks() and not place.keys("running/")
+    # The lock has held: --keep has only hidden the chunk.
+    versions = weed.succeed("GET", "", query={"versions": "", "prefix": chunks[1]}).decode()
+    (version,) = re.findall("<Version>.*?<VersionId>([^<]*)", versions, re.DOTALL)
+    assert weed.request("DELETE", chunks[1], query={"versionId": version}).status == 403
+
+    node, backup = place.servers.node(), Backup(place.servers, f"s3://{weed.bucket}/follow", place.env)
+    backup.data = place.servers.folder / "replayed-locked"
+    check_small_backup(backup, make_small_backup(node, backup))
+    changes = weed.keys("follow/changes/")
+    backup.command("backup", "--http-port", node.http_port, "--keep", 1)
+    assert len(weed.keys("follow/changes/")) == 1 < len(changes)
+    node.sql("INSERT INTO t VALUES (7)")
+    stop(backup.follow(node))
+    assert backup.restore().sql("SELECT id FROM t ORDER BY 1") == [(2,), (7,)]
+
+
 def bucket(servers: Servers) -> None:
     """The cases share the servers, which take seconds to start."""
     weed = servers.cleanup.enter_context(Weed(servers.folder / "weed", [servers.ports() for _ in range(8)]))
@@ -423,6 +468,8 @@ def bucket(servers: Servers) -> None:
     ]:
         with Proxy(weed, servers.ports()) as proxy:
             case(Place(servers, node, proxy, f"a b+ü/{case.__name__}"))
+    with Proxy(weed.locked_bucket(), servers.ports()) as proxy:
+        object_lock(Place(servers, node, proxy, "full"))
 
 
 def encrypted_directory(servers: Servers) -> None:

@@ -315,11 +315,9 @@ fn the_variables_choose_the_endpoint_of_a_bucket() {
         ("b", "REGION=eu-west-3 ENDPOINT_URL=one.test:90", None),
         ("b", "ENDPOINT_URL=https://id:secret@one.test", None),
     ] {
-        let variable = |name: &str| {
-            let mut all = variables.split(' ').chain(["ACCESS_KEY_ID=id", "SECRET_ACCESS_KEY=secret"]);
-            all.find_map(|pair| Some(pair.strip_prefix(name.strip_prefix("AWS_")?)?.strip_prefix('=')?.to_owned()))
-        };
-        let settings = distdb::cli::s3::Settings::read(place, &variable).ok();
+        let pairs = variables.split(' ').filter_map(|pair| pair.split_once('='));
+        let pairs = pairs.map(|(name, value)| (format!("AWS_{name}"), value.to_owned()));
+        let settings = distdb::cli::s3::Settings::read(place, pairs, None).ok();
         assert_eq!(settings.as_ref().map(|settings| settings.endpoint()), expected, "{variables}");
     }
 }

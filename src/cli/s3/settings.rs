@@ -1,25 +1,28 @@
-//! The bucket, endpoint and credentials that a URL and the `AWS_*` variables name.
+//! The bucket and the endpoint that a URL, the `AWS_*` variables and the profile name.
 
+use super::config::Config;
 use crate::{Error, Result, base::sqlstate::SqlState};
-use rusty_s3::{Bucket, Credentials, UrlStyle};
-use std::path::PathBuf;
+use rusty_s3::{Bucket, UrlStyle};
+use std::{
+    num::{NonZeroU16, NonZeroU32},
+    path::PathBuf,
+    str::FromStr,
+    time::Duration,
+};
 
 const ATTEMPTS: u32 = 10;
+const INSTANCE_TIMEOUT_SECONDS: u16 = 2;
 /// S3 allows keys of 1,024 bytes, and the names within a store need room.
 const PREFIX_BYTES_MAX: usize = 768;
-const EXPORT_HINT: &str = "Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for example with `aws configure export-credentials \
-    --format env`, and unset AWS_PROFILE. distdb reads no profiles and asks no metadata service.";
-
-/// Gives a variable that is set and not empty.
-type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 pub struct Settings {
     pub(super) bucket: Bucket,
     /// Empty, or ending in `/`.
     pub(super) prefix: String,
-    pub(super) credentials: Credentials,
+    pub(super) config: Config,
     pub(super) ca_bundle: Option<PathBuf>,
     pub(super) attempts: u32,
+    pub(super) instance_timeout: Duration,
 }
 
 /// No message repeats a value, which may hold a secret by mistake.
@@ -33,8 +36,12 @@ fn is_word(text: &str) -> bool {
 }
 
 impl Settings {
-    /// `place` is what follows `s3://`. It makes no request.
-    pub fn read(place: &str, variable: Variables<'_>) -> Result<Settings> {
+    /// `place` is what follows `s3://`. `home` is where `.aws` lies. It makes no request.
+    pub fn read(
+        place: &str,
+        variables: impl IntoIterator<Item = (String, String)>,
+        home: Option<PathBuf>,
+    ) -> Result<Settings> {
         let place = format!("{}/", place.trim_end_matches('/'));
         let (name, prefix) = place.split_once('/').unwrap_or_default();
         // HTTP clients and servers rewrite such paths.
@@ -49,14 +56,16 @@ impl Settings {
             let hint = format!("Use fewer than {PREFIX_BYTES_MAX} bytes. S3 limits a whole key to 1,024.");
             return Err(invalid("the prefix of the s3:// URL is too long", &hint));
         }
-        let attempts =
-            variable("AWS_MAX_ATTEMPTS").map_or(Some(ATTEMPTS), |text| text.parse().ok().filter(|it| *it > 0));
+        let config = Config::read(variables, home)?;
+        let attempts = number::<NonZeroU32>(&config, "AWS_MAX_ATTEMPTS")?.map_or(ATTEMPTS, NonZeroU32::get);
+        let seconds = number::<NonZeroU16>(&config, "AWS_METADATA_SERVICE_TIMEOUT")?;
         Ok(Settings {
-            credentials: credentials(variable)?,
-            bucket: bucket(name, variable)?,
+            bucket: bucket(name, &config)?,
             prefix: prefix.to_owned(),
-            ca_bundle: variable("AWS_CA_BUNDLE").map(PathBuf::from),
-            attempts: attempts.ok_or_else(|| invalid("AWS_MAX_ATTEMPTS is not valid", "Give a number from 1 up."))?,
+            ca_bundle: config.setting("AWS_CA_BUNDLE").map(PathBuf::from),
+            attempts,
+            instance_timeout: Duration::from_secs(seconds.map_or(INSTANCE_TIMEOUT_SECONDS, NonZeroU16::get).into()),
+            config,
         })
     }
 
@@ -71,28 +80,19 @@ impl Settings {
     }
 }
 
-fn credentials(variable: Variables<'_>) -> Result<Credentials> {
-    // A profile may name another account or endpoint.
-    if variable("AWS_PROFILE").is_some() {
-        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "AWS_PROFILE is not supported").with_hint(EXPORT_HINT));
-    }
-    let required = |name: &str| variable(name).ok_or_else(|| invalid(format!("{name} is not set"), EXPORT_HINT));
-    let (id, secret) = (required("AWS_ACCESS_KEY_ID")?, required("AWS_SECRET_ACCESS_KEY")?);
-    Ok(match variable("AWS_SESSION_TOKEN") {
-        Some(token) => Credentials::new_with_token(id, secret, token),
-        None => Credentials::new(id, secret),
-    })
+fn number<T: FromStr>(config: &Config, name: &str) -> Result<Option<T>> {
+    let parsed = config.setting(name).map(|text| text.parse()).transpose();
+    parsed.map_err(|_| invalid(format!("{name} is not valid"), "Give a whole number from 1 up."))
 }
 
-fn bucket(name: &str, variable: Variables<'_>) -> Result<Bucket> {
-    let endpoint = variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL"));
-    let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
+fn bucket(name: &str, config: &Config) -> Result<Bucket> {
+    let (endpoint, region) = (config.s3_endpoint(), config.profile.region().map(str::to_owned));
     let region = region.or_else(|| endpoint.as_ref().map(|_| "us-east-1".to_owned())).filter(|region| is_word(region));
-    let hint = "Set it to the bucket's region. For another provider than AWS, set AWS_ENDPOINT_URL.";
+    let hint = "Set it, or `region` in the profile, to the bucket's region. For another provider than AWS, set AWS_ENDPOINT_URL.";
     let region = region.ok_or_else(|| invalid("AWS_REGION does not name a region", hint))?;
     // AWS's certificates do not cover a host name with the dots of a bucket.
     let is_host_name = !name.contains(|it: char| it == '.' || it == '_' || it.is_ascii_uppercase());
-    let style = match variable("AWS_S3_ADDRESSING_STYLE").as_deref().unwrap_or("auto") {
+    let style = match config.addressing_style().as_deref().unwrap_or("auto") {
         "auto" if endpoint.is_none() && is_host_name => UrlStyle::VirtualHost,
         "auto" | "path" => UrlStyle::Path,
         "virtual" => UrlStyle::VirtualHost,
@@ -100,7 +100,7 @@ fn bucket(name: &str, variable: Variables<'_>) -> Result<Bucket> {
     };
     let endpoint = endpoint.unwrap_or_else(|| {
         let part = |name: &str, text: &'static str| {
-            if variable(name).is_some_and(|it| it.eq_ignore_ascii_case("true")) { text } else { "" }
+            if config.setting(name).is_some_and(|it| it.eq_ignore_ascii_case("true")) { text } else { "" }
         };
         let (fips, dual) = (part("AWS_USE_FIPS_ENDPOINT", "-fips"), part("AWS_USE_DUALSTACK_ENDPOINT", ".dualstack"));
         let domain = match region.split('-').next() {
@@ -131,12 +131,8 @@ mod tests {
             ("acme", "cn-north-1", "https://acme.s3.cn-north-1.amazonaws.com.cn/"),
             ("acme", "eusc-de-east-1", "https://acme.s3.eusc-de-east-1.amazonaws.eu/"),
         ] {
-            let variable = |name: &str| match name {
-                "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("key".to_owned()),
-                "AWS_REGION" => Some(region.to_owned()),
-                _ => None,
-            };
-            assert_eq!(Settings::read(place, &variable).unwrap().endpoint(), endpoint);
+            let variables = [("AWS_REGION".to_owned(), region.to_owned())];
+            assert_eq!(Settings::read(place, variables, None).unwrap().endpoint(), endpoint);
         }
     }
 }

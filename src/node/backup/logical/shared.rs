@@ -49,6 +49,8 @@ pub(super) struct Shared {
     /// The writer of each chunk that may be reused, by the hash in its name, and whether a complete backup has it.
     earlier: BTreeMap<String, (String, bool)>,
     last_heartbeat: AtomicU64,
+    /// In a bucket that locks new objects: the time until which the lock of a chunk must last for it to be reused.
+    lock_needed: Option<u64>,
 }
 
 /// The complete backups, newest first.
@@ -81,9 +83,11 @@ fn stored_chunks(store: &Store) -> Result<impl Iterator<Item = String>> {
 impl Shared {
     pub fn begin(store: &Store, taken_at: u64) -> Result<Shared> {
         let (id, (name, earlier, last_heartbeat)) = (random_id()?, Default::default());
-        let mut shared = Shared { store: store.clone(), id, name, earlier, last_heartbeat };
+        let mut shared = Shared { store: store.clone(), id, name, earlier, last_heartbeat, lock_needed: None };
         shared.beat()?;
         store.put(&marker(&shared.id), b"\n")?;
+        // A lock counts from the write, so a backup of unchanged rows would otherwise have no protection in the end.
+        shared.lock_needed = store.locked_until(&marker(&shared.id))?.map(|end| end.midpoint(env::wall_seconds()));
 
         let (begun, complete) = (begun(store)?, names(store)?);
         let stem = timed_name(taken_at, &complete)?;
@@ -116,6 +120,10 @@ impl Shared {
         self.store.put(&heartbeat(&self.id), now.to_string().as_bytes())
     }
 
+    fn is_protected(&self, chunk: &Chunk) -> Result<bool> {
+        Ok(self.lock_needed.is_none() || self.store.locked_until(&chunk.name(&self.store, ""))? >= self.lock_needed)
+    }
+
     fn has_marker(&self) -> Result<bool> {
         Ok(self.store.get(&marker(&self.id), MARKER_BYTES_MAX)?.is_some())
     }
@@ -128,6 +136,7 @@ impl Layout for Shared {
         let written_by = |id: &String| Chunk { writer: Some(id.clone()), ..chunk.clone() };
         if let Some((writer, is_complete)) = self.earlier.get(&store.name_of_hash(&chunk.sha256)) {
             match written_by(writer).read(store, "") {
+                Ok(_) if !self.is_protected(&written_by(writer))? => {}
                 Ok(_) => return Ok(Placed { writer: Some(writer.clone()), ..Placed::default() }),
                 Err(error) if *is_complete && error.state() == SqlState::DATA_CORRUPTED => damage.push(error),
                 // It may be archived, or on a failed disk. If the whole store is down, the write says so.

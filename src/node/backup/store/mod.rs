@@ -44,6 +44,11 @@ pub trait Objects: Send + Sync {
     fn list(&self, folder: &str) -> Result<Vec<String>>;
     /// Succeeds also if the object does not exist.
     fn delete(&self, name: &str) -> Result<()>;
+
+    /// When the storage stops protecting an object that is not empty, in seconds since the Unix epoch. `None` without such a lock.
+    fn locked_until(&self, _name: &str) -> Result<Option<u64>> {
+        Ok(None)
+    }
 }
 
 /// A directory, or a prefix in a bucket.
@@ -163,6 +168,11 @@ impl Store {
     /// See [`Objects::delete`].
     pub fn delete(&self, name: &str) -> Result<()> {
         self.objects.delete(name)
+    }
+
+    /// See [`Objects::locked_until`].
+    pub fn locked_until(&self, name: &str) -> Result<Option<u64>> {
+        self.objects.locked_until(name)
     }
 
     /// Deletes many objects, several at once. Fails with 57014 if the command is asked to stop meanwhile.
