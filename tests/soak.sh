@@ -82,7 +82,8 @@ python_examples() (
     PATH="$PWD/target/checked:$PATH" "$work/python/bin/python" -B tools/python/tests/snippets.py "$shared/seeds"
 )
 
-# Change streams, `distdb replicate` and backups against PostgreSQL 18 and SeaweedFS, with their long cases.
+# Change streams, `distdb replicate` and backups against PostgreSQL 18, Debezium and SeaweedFS, with their long cases.
+# test_random.py compares the streams of random transactions with PostgreSQL's, on one node and on three.
 changes() (
   source tests/servers.sh
   python3 -m venv "$work/python" && install_peers &&

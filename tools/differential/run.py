@@ -4,11 +4,13 @@
     tools/differential/run.py 127.0.0.1:5433 127.0.0.1:5432 --queries 20000
     tools/differential/run.py 127.0.0.1:5433 127.0.0.1:5432 --writes 200
     tools/differential/run.py 127.0.0.1:5433 127.0.0.1:5432 --shortcuts 200
+    tools/differential/run.py 127.0.0.1:5433 127.0.0.1:5432 --streams 200
     tools/differential/run.py 127.0.0.1:5433 127.0.0.1:5432 --text-search
 
 Some queries are also checked by ternary logic partitioning: the rows for which a predicate is true, false and NULL must together
 be all rows. A script of writes interleaves up to three connections; one that fails is shrunk, and printed as --replay reads it.
 The scripts of --shortcuts mix all kinds of statements in all forms of the protocol, and also run with distdb.shortcuts = off.
+Those of --streams write published tables, and both change streams are compared. They need PostgreSQL 18 with wal_level = logical.
 Both servers get a database `differential`; PostgreSQL needs the C locale, or C.UTF-8 for --text-search. It needs psycopg 3.
 The last line is `N passed, M failed`.
 """
@@ -23,6 +25,8 @@ from shortcuts import generator as shortcut_generator
 from shortcuts import script as shortcut_script
 from shortcuts.report import check_shortcuts
 from shortcuts.server import OFF, POSTGRES
+from streams import generator as stream_generator
+from streams import report as stream_report
 from text_search import check_text_search
 from writes.generator import Generator
 from writes.report import check_writes
@@ -47,6 +51,7 @@ def main() -> int:
     mode.add_argument('--queries', type=int, default=1000, help='how many queries (default 1000)')
     mode.add_argument('--writes', type=int, metavar='SCRIPTS', help='run so many scripts of writes instead')
     mode.add_argument('--shortcuts', type=int, metavar='SCRIPTS', help='run so many scripts with and without shortcuts instead')
+    mode.add_argument('--streams', type=int, metavar='SCRIPTS', help='compare the change streams of so many scripts instead')
     mode.add_argument('--privileges', action='store_true', help='run the matrix of privileges instead')
     mode.add_argument('--text-search', type=Path, nargs='*', metavar='FILE',
                       help='compare full-text search on the paragraphs of these files instead (default docs/*.md)')
@@ -65,7 +70,9 @@ def main() -> int:
     try:
         texts = [(str(path), path.read_text().splitlines()) for path in arguments.replay or []]
         are_shortcuts = any(shortcut_script.is_script(lines) for _, lines in texts)
-        shortcut_files = [(name, shortcut_script.parse(lines)) for name, lines in texts if are_shortcuts]
+        are_streams = are_shortcuts and any(stream_report.is_script(lines) for _, lines in texts)
+        stream_files = [(name, shortcut_script.parse(lines)) for name, lines in texts if are_streams]
+        shortcut_files = [(name, shortcut_script.parse(lines)) for name, lines in texts if are_shortcuts and not are_streams]
         files = [(name, parse(lines)) for name, lines in texts if not are_shortcuts]
     except (OSError, ValueError) as error:
         parser.error(str(error))
@@ -73,9 +80,10 @@ def main() -> int:
         parser.error('--against applies only to the scripts of --shortcuts')
     if arguments.pause < 0:
         parser.error('--pause must not be negative')
-    if arguments.pause and (arguments.privileges or arguments.text_search is not None or arguments.shortcuts or arguments.writes or texts):
+    count = arguments.writes or arguments.shortcuts or arguments.streams or 0
+    if arguments.pause and (arguments.privileges or arguments.text_search is not None or count or texts):
         parser.error('--pause applies only to --queries')
-    seeds = range(arguments.seed, arguments.seed + (arguments.writes or arguments.shortcuts or 0))
+    seeds = range(arguments.seed, arguments.seed + count)
     # The node's defaults may have another locale than PostgreSQL's C.
     locale = "LOCALE 'C'" if arguments.text_search is None else ''
     distdb, postgres = create_database(arguments.distdb, locale), create_database(arguments.postgres)
@@ -89,6 +97,9 @@ def main() -> int:
         generated = ((f'seed {seed}', shortcut_generator.Generator(seed, arguments.skip).script()) for seed in seeds)
         against = [arguments.against] if arguments.against else [OFF, POSTGRES]
         passed, failed = check_shortcuts(distdb, postgres, against, shortcut_files or generated, arguments.shrink)
+    elif arguments.streams is not None or stream_files:
+        generated = ((f'seed {seed}', stream_generator.Generator(seed, arguments.skip).script()) for seed in seeds)
+        passed, failed = stream_report.check_streams(distdb, postgres, stream_files or generated, arguments.shrink)
     elif arguments.writes is None and not files:
         passed, failed = check_queries(connect(distdb[0]), connect(postgres[0]), arguments.seed, arguments.queries, arguments.pause)
     else:
