@@ -220,13 +220,13 @@ part_python() {
 
 part_changes() {
   local script
-  timed "installation of PostgreSQL 18 and SeaweedFS" install_peers
+  timed "installation of PostgreSQL 18, SeaweedFS and Debezium" install_peers
   if succeeded; then
     for script in tests/changes/test_*.py; do
       step 600 "$script" env PATH="$PWD/target/checked:$PATH" "$venv/bin/python" -B "$script" $distdb
     done
   else
-    skipped "tests/changes" "PostgreSQL 18 and SeaweedFS could not be installed from conda-forge"
+    skipped "tests/changes" "PostgreSQL 18, SeaweedFS or Debezium could not be installed"
   fi
 }
 

@@ -37,6 +37,8 @@ install_from_debian() {
   if wants console; then has chromium || missing+=(chromium); fi
   if wants applications; then
     ruby -e 'require "active_record"; require "pg"' 2> /dev/null || missing+=(ruby ruby-activerecord ruby-pg)
+  fi
+  if wants applications changes; then
     has javac || missing+=(default-jdk-headless)
     [ -e /usr/share/java/postgresql.jar ] || missing+=(libpostgresql-jdbc-java)
   fi
