@@ -66,9 +66,9 @@ class Debezium:
         return [summary(topic, json.loads(value)) for topic, value in lines[self.taken :]]
 
     def expect(self, *expected: Event) -> None:
-        events = self.process.wait_for(
-            f"the event {expected[-1]}", lambda: expected[-1] in (now := self.events()) and now
-        )
+        last = expected[-1]
+        self.process.wait_for(f"the event {last}", lambda: last in self.events() or len(self.events()) >= len(expected))
+        events = self.events()
         assert events == list(expected), f"Debezium gave\n{events}\ninstead of\n{list(expected)}"
         self.taken += len(expected)
 

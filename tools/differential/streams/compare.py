@@ -10,7 +10,8 @@ from .judge import Judge
 from .server import Server
 
 # Whether a statement that passes unique values between rows fails depends on the order of the rows. `--writes` judges conflicts and waits.
-UNCERTAIN = {'23505', '23P01', '40001', '55P03'}
+# A deferred check can be pending on one server only, where it keeps a table from being altered (55006).
+UNCERTAIN = {'23505', '23P01', '40001', '55P03', '55006'}
 # A table lacks a replica identity that its publications can use.
 NO_IDENTITY = {'55000', '42P10'}
 

@@ -80,7 +80,7 @@ def until_commit(changes: list[Change]) -> list[Change]:
 def kind_of(found: list[Change], expected: list[Change]) -> str:
     """Names the fault by the rest of the transaction."""
     surplus, missing = Counter(found) - Counter(expected), Counter(expected) - Counter(found)
-    if any(insert_of(update) in surplus for update in missing if update.kind == 'update'):
+    if any(insert_of(it) in surplus for it in missing if it.kind == 'update') and all(it.kind != 'insert' for it in missing):
         return 'split'
     return {(False, False): 'order', (False, True): 'missing', (True, False): 'surplus'}.get((bool(surplus), bool(missing)), 'other changes')
 

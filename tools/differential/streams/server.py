@@ -18,9 +18,15 @@ from .subscriber import Index
 # PostgreSQL logs a message with this prefix before each statement. distdb gets none, since a transaction with a single change
 # takes another path there.
 BORDER = 'border'
+# A message has the position of the log's next record. If another subtransaction wrote that, PostgreSQL may send it first.
+PADDING = 'padding'
 # These cannot follow another statement in an implicit transaction, or must also run in one that has failed.
 WITHOUT_BORDER = re.compile('BEGIN|COMMIT|ROLLBACK|CALL')
 USER_TABLES = "relnamespace IN (SELECT oid FROM pg_namespace WHERE nspname IN ('public', 'aside'))"
+
+
+def border_of(step: str) -> str:
+    return f"pg_logical_emit_message(true, '{BORDER}', '{step}'), pg_logical_emit_message(true, '{PADDING}', '')"
 
 
 @dataclass(frozen=True)
@@ -95,8 +101,8 @@ class Server:
             start = len(sent)
             if self.name == POSTGRES and not WITHOUT_BORDER.match(step.sql):
                 sent.append(Step(step.session, step.form if step.form is Form.SIMPLE else Form.UNNAMED, Ending.MORE,
-                                 f"SELECT pg_logical_emit_message(true, '{BORDER}', '{number}')"))
-            border = f"PERFORM pg_logical_emit_message(true, '{BORDER}', '');" if self.name == POSTGRES else ''
+                                 f'SELECT {border_of(str(number))}'))
+            border = f'PERFORM {border_of("")};' if self.name == POSTGRES else ''
             sent.append(replace(step, sql=text_for(self.name, step.sql).replace('/*border*/', border)))
             places.append((start, len(sent) - 1))
         results = self.sessions[packet[0].session].exchange(sent)
@@ -128,13 +134,13 @@ class Server:
     def read(self, stream: Stream) -> list[Change]:
         """All changes since the start of the script. Nothing is confirmed, so the slot can be read again."""
         try:
-            return list(decode(self.peek(stream) if self.name == POSTGRES else self.receive(stream)))
+            return [it for it in decode(self.peek(stream) if self.name == POSTGRES else self.receive(stream)) if it.table != PADDING]
         except (KeyError, ValueError) as error:
             raise Difference('unreadable', f'{self.name}: {error!r}') from error
 
     def peek(self, stream: Stream) -> Iterator[bytes]:
         # This flushes the log, and with it the messages of transactions that were rolled back.
-        self.rows(f"SELECT pg_logical_emit_message(false, '{BORDER}', '', true)")
+        self.rows(f"SELECT pg_logical_emit_message(false, '{PADDING}', '', true)")
         result, = self.observer.query(
             "SELECT encode(data, 'hex') FROM pg_logical_slot_peek_binary_changes('differential', NULL, NULL, "
             f"'proto_version', '1', 'publication_names', '{stream.publications}', 'messages', 'true')")
