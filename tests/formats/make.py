@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [old-results] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt] [streams] [logouts]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [old-results] [old-floats] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt] [streams] [logouts]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -216,6 +216,32 @@ def fill_old_results(node: Node) -> list[str]:
         CREATE TYPE named AS (name citext); CREATE TABLE paired (v named UNIQUE);
         INSERT INTO paired VALUES (ROW('a')), (ROW('A')); ANALYZE;""")
     return ["SELECT place FROM placed WHERE id = 1", "SELECT v::text FROM paired ORDER BY 1"]
+
+
+def fill_old_floats(node: Node) -> list[str]:
+    """Keys and columns with the text that release 0.4 gave to floats. Only a build before key revision 3 makes this fixture."""
+    node.sql("""
+        CREATE TYPE sized AS (x real); CREATE DOMAIN weight AS real;
+        CREATE FUNCTION shown(x weight) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$BEGIN RETURN x; END$$;
+        CREATE FUNCTION encoded(v anyelement) RETURNS jsonb LANGUAGE sql IMMUTABLE AS 'SELECT to_jsonb(v)';
+        CREATE FUNCTION casted(n bigint) RETURNS text LANGUAGE sql IMMUTABLE RETURN n::double precision::text;
+        CREATE FUNCTION raised(n bigint) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT (n^1)::text';
+        CREATE FUNCTION rounded(n bigint) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$BEGIN RETURN FLOOR(n); END$$;
+        CREATE FUNCTION through(n bigint) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT rounded(n)';
+        CREATE FUNCTION wrapped(n int) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT ROW(n)::sized::text';
+        CREATE FUNCTION shouted(t text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$BEGIN RETURN upper(t); END$$;
+        CREATE TABLE item (id int PRIMARY KEY, x real, big bigint, name text,
+            rewritten text GENERATED ALWAYS AS (shown(x)) STORED, updated text GENERATED ALWAYS AS (shown(x)) STORED);
+        INSERT INTO item SELECT g, 33554444 + 4 * g, 20000060000180004 + 4 * g, 'n' || g FROM generate_series(1, 600) g;
+        CREATE UNIQUE INDEX by_parameter ON item (shown(x)); CREATE INDEX by_any_type ON item (encoded(x));
+        CREATE INDEX by_cast ON item (casted(big)); CREATE INDEX by_operator ON item (raised(big));
+        CREATE INDEX by_callee ON item (through(big)); CREATE INDEX by_type ON item (wrapped(33554444 + 4 * id));
+        CREATE INDEX by_predicate ON item (name) WHERE length(shown(x)) = 13;
+        CREATE INDEX unaffected_sum ON item ((x + 1)); CREATE INDEX unaffected_cast ON item ((x::numeric::text));
+        CREATE INDEX unaffected_predicate ON item (lower(name)) WHERE x > 0::real AND name <> ''::text;
+        CREATE INDEX unaffected_routine ON item (shouted(name)); CREATE INDEX unaffected_column ON item (updated);
+        ANALYZE;""")
+    return ["SELECT rewritten, updated FROM item WHERE id = 1"]
 
 
 def fill_corrected_keys(node: Node) -> list[str]:
@@ -580,6 +606,7 @@ def make(binary, kind):
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "gin": fill_gin, "empty-gin": fill_empty_gin, "old-keys": fill_old_keys, "old-patterns": fill_old_patterns,
                        "corrected-keys": fill_corrected_keys, "old-results": fill_old_results, "streams": fill_streams,
+                       "old-floats": fill_old_floats,
                        "defaults": fill_defaults, "scalable": fill_scalable, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent, "index-keyspaces": fill_index_keyspaces,
@@ -629,7 +656,7 @@ def make_logouts(binary: str) -> None:
 
 if __name__ == "__main__":
     kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "key-clusters", "replication", "rebuilt", "streams"]
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns", "old-results", "logouts"}:
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns", "old-results", "old-floats", "logouts"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
         if kind == "logouts":

@@ -80,6 +80,12 @@ fn decode_moment(bytes: &[u8], data_type: DataType) -> Result<Value> {
                 days: i32::from_be_bytes(days),
                 micros: i64::from_be_bytes(micros),
             };
+            // PostgreSQL's forms of the two infinities.
+            if let Interval { months: i32::MAX, days: i32::MAX, micros: i64::MAX }
+            | Interval { months: i32::MIN, days: i32::MIN, micros: i64::MIN } = interval
+            {
+                return Err(datetime::infinite_interval());
+            }
             return Ok(Value::Interval(datetime::fit_interval(interval, data_type)));
         }
         kind => {

@@ -29,12 +29,16 @@ pub(crate) fn parse(text: &str, data_type: DataType, style: IntervalStyle) -> Re
     };
     let interval = found.map_err(|problem| {
         if text.trim().trim_start_matches(['+', '-']).eq_ignore_ascii_case("infinity") {
-            return Error::unsupported("an infinite interval").with_hint("Use NULL, or a very long interval.");
+            return infinite_interval();
         }
         let problem = if problem == Problem::FieldOverflow { Problem::IntervalOverflow } else { problem };
         problem.error(text, "interval")
     })?;
     Ok(fit(interval, data_type))
+}
+
+pub(crate) fn infinite_interval() -> Error {
+    Error::unsupported("an infinite interval").with_hint("Use NULL, or a very long interval.")
 }
 
 /// In the SQL standard's style a leading minus is that of all fields, unless another one has a sign of its own.

@@ -27,7 +27,7 @@ pub mod tzdb;
 mod zone;
 
 pub use format::IntervalStyle;
-pub(crate) use interval_text::{fit as fit_interval, parse as parse_interval};
+pub(crate) use interval_text::{fit as fit_interval, infinite_interval, parse as parse_interval};
 pub use parse::DateOrder;
 pub use range::round_fraction;
 pub use traditional::DateFormat;

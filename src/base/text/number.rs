@@ -88,30 +88,56 @@ pub(super) fn write_integer(number: impl itoa::Integer, out: &mut Vec<u8>) {
 const FLOAT_8_FIXED_DIGITS: i32 = 15;
 const FLOAT_4_FIXED_DIGITS: i32 = 6;
 
-/// The shortest text that reads back as the same float, as PostgreSQL writes it with extra_float_digits above 0; with
-/// less, `digits + extra` significant digits.
+/// As PostgreSQL writes a float. With `extra_float_digits` above 0, that is the shortest text which is closer to this float than to
+/// any other. With less, it has 15 plus that many significant digits.
 pub(crate) fn write_float_8(number: f64, extra_float_digits: i32, out: &mut Vec<u8>) {
-    if special(number, out) {
-        return;
-    }
-    if extra_float_digits > 0 {
-        layout(ryu::Buffer::new().format_finite(number), FLOAT_8_FIXED_DIGITS, out);
-    } else {
-        let digits = (15 + extra_float_digits).max(1);
-        layout(&format!("{number:.*e}", digits as usize - 1), digits, out);
-    }
+    let bits = number.abs().to_bits();
+    let binary = (bits & ((1 << 52) - 1) | 1 << 52, (bits >> 52) as i32 - 1075);
+    write_float(number, binary, FLOAT_8_FIXED_DIGITS, extra_float_digits, out);
 }
 
 pub(crate) fn write_float_4(number: f32, extra_float_digits: i32, out: &mut Vec<u8>) {
-    if special(f64::from(number), out) {
+    let bits = number.abs().to_bits();
+    let binary = (u64::from(bits & ((1 << 23) - 1) | 1 << 23), (bits >> 23) as i32 - 150);
+    write_float(number, binary, FLOAT_4_FIXED_DIGITS, extra_float_digits, out);
+}
+
+/// The magnitude of `number` is `mantissa * 2^exponent`, unless it is subnormal.
+fn write_float(
+    number: impl ryu::Float + Into<f64>,
+    (mantissa, exponent): (u64, i32),
+    fixed_digits: i32,
+    extra_float_digits: i32,
+    out: &mut Vec<u8>,
+) {
+    let wide: f64 = number.into();
+    if special(wide, out) {
         return;
     }
-    if extra_float_digits > 0 {
-        layout(ryu::Buffer::new().format_finite(number), FLOAT_4_FIXED_DIGITS, out);
+    if extra_float_digits <= 0 {
+        let digits = (fixed_digits + extra_float_digits).max(1);
+        layout(&format!("{wide:.*e}", digits as usize - 1), digits, out);
+    } else if let Some((digits, power)) = beside_short_midpoint(mantissa, exponent) {
+        out.extend((wide < 0.0).then_some(b'-'));
+        // Such a float has more digits than are written without an exponent.
+        scientific(itoa::Buffer::new().format(digits).as_bytes(), (digits.ilog10() + power) as i32, out);
     } else {
-        let digits = (6 + extra_float_digits).max(1);
-        layout(&format!("{number:.*e}", digits as usize - 1), digits, out);
+        layout(ryu::Buffer::new().format_finite(number), fixed_digits, out);
     }
+}
+
+/// The digits and the power of ten of `mantissa * 2^exponent`, if the midpoint between it and a neighbour has fewer digits than
+/// every number closer to it. `ryu` writes such a midpoint if it rounds to this float, and PostgreSQL never does.
+fn beside_short_midpoint(mantissa: u64, exponent: i32) -> Option<(u64, u32)> {
+    // Below, a midpoint is no multiple of ten. Above, it would need more factors of five than a mantissa can have.
+    let exponent = u32::try_from(exponent).ok().filter(|it| (2..=76).contains(it))?;
+    // The gap between floats lies between `10^power` and `10^(power + 1)`. So if a midpoint is a multiple of the latter, no number
+    // between the two midpoints is, and the nearest multiple of the former is the answer.
+    let power = (1_u128 << exponent).ilog10();
+    let fives = 5_u64.pow(power);
+    let is_short = [2 * mantissa - 1, 2 * mantissa + 1].iter().any(|midpoint| midpoint.is_multiple_of(5 * fives));
+    let rounded = || ((u128::from(mantissa) << (exponent - power)) + u128::from(fives / 2)) / u128::from(fives);
+    is_short.then(|| (rounded() as u64, power))
 }
 
 fn special(number: f64, out: &mut Vec<u8>) -> bool {
@@ -134,7 +160,11 @@ fn layout(decimal: &str, fixed_digits: i32, out: &mut Vec<u8>) {
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let (sign, mantissa) = mantissa.strip_prefix('-').map_or(("", mantissa), |rest| ("-", rest));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let all = [whole.as_bytes(), fraction.as_bytes()].concat();
+    // `ryu` writes at most 24 bytes, and the other caller at most 15 digits.
+    let mut buffer = [0; 24];
+    let all = &mut buffer[..whole.len() + fraction.len()];
+    all[..whole.len()].copy_from_slice(whole.as_bytes());
+    all[whole.len()..].copy_from_slice(fraction.as_bytes());
     let leading = all.iter().take_while(|digit| **digit == b'0').count();
     let kept = all.iter().rposition(|digit| *digit != b'0').map_or(leading, |last| last + 1);
     out.extend_from_slice(sign.as_bytes());
@@ -205,6 +235,8 @@ mod tests {
             (f64::NAN, "NaN"),
             (f64::NEG_INFINITY, "-Infinity"),
             (0.1 + 0.2, "0.30000000000000004"),
+            (20000060000180006.0, "2.0000060000180008e+16"),
+            (-1e23, "-9.999999999999999e+22"),
         ] {
             assert_eq!(shown(number), text);
         }
@@ -212,7 +244,8 @@ mod tests {
         write_float_4(1e6, 1, &mut out);
         write_float_4(123456.0, 1, &mut out);
         write_float_8(0.1 + 0.2, 0, &mut out);
-        assert_eq!(out, b"1e+061234560.3");
+        write_float_4(33554448.0, 1, &mut out);
+        assert_eq!(out, b"1e+061234560.33.3554448e+07");
     }
 
     #[test]

@@ -209,6 +209,8 @@ pub(super) fn write_oid(oid: u32, kind: TypeKind, out: &mut Vec<u8>) {
             out.extend_from_slice(named.kind.shown().as_bytes());
             out.extend_from_slice(if named.array { b"[]" } else { b"" });
         }
+        // `-` is the name of an operator.
+        _ if oid == 0 && matches!(kind, TypeKind::Regoper | TypeKind::Regoperator) => out.push(b'0'),
         _ if oid == 0 && kind.is_object_name() => out.push(b'-'),
         _ if kind.is_object_name()
             && let Some(name) = built_in_name(kind, oid) =>

@@ -90,7 +90,7 @@ pub struct Index {
 }
 
 /// Raised by a release that changes the result of an immutable expression. `sql/bind/outdated_indexes.rs` says which are affected.
-pub const KEY_REVISION: u16 = 2;
+pub const KEY_REVISION: u16 = 3;
 
 /// The [`ZoneRules::release`] of an index to which nodes may have written under different rules.
 pub const MIXED_RELEASES: &str = "mixed";

@@ -5,16 +5,24 @@
 
 use super::{
     BindContext, citext,
+    index_routines::reach_of,
     index_zones::{calls_routines, has_other_rules},
     row_comparison::has_inexact_keys,
 };
 use crate::{
-    base::{features::Feature, ids::ColumnId},
+    base::{
+        features::Feature,
+        ids::ColumnId,
+        types::{DataType, TypeKind},
+    },
     catalog::{
-        Catalog, Index, StoredSql, Table,
+        Catalog, Index, Routine, StoredSql, Table,
         index::{KEY_REVISION, MIXED_RELEASES, Outdated, ZoneRules},
     },
-    sql::parse::names_in,
+    sql::{
+        expr::{function, resolve::Slot},
+        parse::{has_dynamic_sql, names_in},
+    },
 };
 
 /// How the names of the functions and operators begin that revision 1 has corrected.
@@ -37,12 +45,17 @@ const OF_REVISION_2: [&str; 10] = [
     "absent",
 ];
 
+/// How the names begin by which a routine can get a float from other values, besides those of plain functions.
+const FLOAT_SOURCES: [&str; 12] =
+    ["real", "double", "float", "_float", "^", "|/", "||/", "corr", "covar_", "regr_", "percent", "cume_dist"];
+
 /// The `application_name` of automatic rebuilds. The names of their copies end with it.
 pub const REBUILDER: &str = "distdb_rebuild";
 
 /// The revision of the functions that all nodes have.
 pub fn common_revision(is_enabled: impl Fn(Feature) -> bool) -> u16 {
-    [Feature::CorrectedKeys, Feature::CorrectedResults].into_iter().take_while(|it| is_enabled(*it)).count() as u16
+    let features = [Feature::CorrectedKeys, Feature::CorrectedResults, Feature::ExactChanges];
+    features.into_iter().take_while(|it| is_enabled(*it)).count() as u16
 }
 
 /// Whether that is the revision of this node.
@@ -59,13 +72,15 @@ pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorde
         Some(rules) if rules.release == MIXED_RELEASES => Some(Outdated::MixedZones),
         _ if has_other_rules(catalog, index, are_zones_recorded) => Some(Outdated::OtherZones),
         Some(rules) if rules.revision >= KEY_REVISION => None,
-        Some(rules) if rules.revision == 1 => {
-            needs_revision_2(catalog, table, index, Some(rules)).then_some(Outdated::Corrected)
+        rules => {
+            let revision = rules.map_or(0, |it| it.revision);
+            let needs_revision_1 =
+                || calls_routines(index) || index.stored_sql().any(|sql| was_corrected(catalog, table, sql));
+            (revision < 1 && needs_revision_1()
+                || revision < 2 && needs_revision_2(catalog, table, index, rules)
+                || rules.is_some_and(|rules| needs_revision_3(catalog, rules)))
+            .then_some(Outdated::Corrected)
         }
-        _ => (calls_routines(index)
-            || index.stored_sql().any(|sql| was_corrected(catalog, table, sql))
-            || needs_revision_2(catalog, table, index, None))
-        .then_some(Outdated::Corrected),
     }
 }
 
@@ -79,6 +94,52 @@ pub fn reason_in(context: &BindContext<'_>, table: &Table, index: &Index) -> Opt
 pub(super) fn needs_rebuild(context: &BindContext<'_>, table: &Table, index: &Index) -> bool {
     let has_old_calls = || calls_routines(index) && index.zone_rules.as_ref().is_none_or(|rules| rules.revision == 0);
     reason_in(context, table, index).is_some_and(|reason| reason != Outdated::Corrected || has_old_calls())
+}
+
+/// Whether an index may turn a float into text or JSON, whose digits revision 3 has corrected. Those conversions follow
+/// `extra_float_digits`, so they are not immutable, and an index reaches them only through a routine.
+fn needs_revision_3(catalog: &Catalog, rules: &ZoneRules) -> bool {
+    let mut routines = rules.routines.iter().filter_map(|oid| catalog.routine(*oid));
+    routines.any(|routine| may_meet_floats(catalog, routine, &rules.search_path))
+}
+
+/// Whether a routine may have a float at hand. A body is bound only when it runs, and any assignment can print one.
+fn may_meet_floats(catalog: &Catalog, routine: &Routine, path: &[String]) -> bool {
+    let Some(own) = catalog.schema(routine.schema) else { return true };
+    let defaults = routine.parameters.iter().filter_map(|it| it.default.as_ref()).map(StoredSql::text);
+    let names = Vec::from_iter(defaults.chain([routine.body.as_str()]).flat_map(names_in));
+    let is_in_reach = reach_of(catalog, routine, path);
+    let schemas = catalog.schemas(own.database).filter(|schema| is_in_reach(schema.id));
+    let named = schemas.flat_map(|schema| names.iter().filter_map(move |name| catalog.type_oid_named(schema.id, name)));
+    let used = named.chain(routine.uses.iter().copied()).filter_map(|oid| catalog.type_of_oid(oid));
+    let mut types = routine.parameters.iter().map(|it| it.declared).chain([routine.result]).chain(used);
+    let gives_float = |name: &String| {
+        FLOAT_SOURCES.iter().any(|start| name.starts_with(start))
+            || function::candidates(name).any(|it| matches!(it.result, Slot::Exact(result) if is_float(result.kind)))
+    };
+    has_dynamic_sql(&routine.body)
+        || routine.parameters.iter().any(|it| it.declared.data_type.kind.is_pseudo())
+        || names.iter().any(gives_float)
+        || types.any(|it| has_floats(catalog, it.data_type))
+}
+
+fn is_float(kind: TypeKind) -> bool {
+    matches!(kind, TypeKind::Float4 | TypeKind::Float8)
+}
+
+/// Whether a type, its elements or any field within it is a float.
+fn has_floats(catalog: &Catalog, data_type: DataType) -> bool {
+    let (mut seen, mut open) = (Vec::new(), vec![data_type]);
+    while let Some(next) = open.pop() {
+        if is_float(next.kind) {
+            return true;
+        }
+        if let Some(fields) = catalog.row_fields(next).filter(|_| !seen.contains(&next)) {
+            seen.push(next);
+            open.extend(fields.iter().filter(|field| !field.dropped).map(|field| field.data_type));
+        }
+    }
+    false
 }
 
 /// Whether an index, or a routine that its build may have called, may use what revision 2 has corrected.

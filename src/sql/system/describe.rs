@@ -128,7 +128,7 @@ pub fn object_name(context: &Context, oid: u32, kind: TypeKind) -> Option<String
         None => functions::signature_of(oid),
     };
     match kind {
-        _ if oid == 0 => Some("-".to_owned()),
+        _ if oid == 0 && !matches!(kind, TypeKind::Regoper | TypeKind::Regoperator) => Some("-".to_owned()),
         TypeKind::Regproc | TypeKind::Regoper => function().map(|(name, _)| name),
         TypeKind::Regprocedure | TypeKind::Regoperator => function().map(|(name, types)| {
             format!("{name}({})", Vec::from_iter(types.iter().map(|oid| format_type(&viewer, *oid, None))).join(","))
