@@ -20,8 +20,8 @@ use std::{
 };
 
 pub const DEFAULT_USER: &str = "distdb";
-/// Passwords and tokens are much shorter.
-const SECRET_BYTES_MAX: u64 = 4096;
+/// PostgreSQL's limit for a token that is sent as a password.
+const SECRET_BYTES_MAX: u64 = 65_535;
 
 /// The flags that say who connects, and how safely.
 #[derive(Args, Default)]
@@ -80,6 +80,11 @@ pub struct Password {
 }
 
 impl Password {
+    /// Whether it came from a variable that holds the password of a distdb node.
+    pub fn is_of_node(&self) -> bool {
+        self.origin.starts_with("DISTDB_")
+    }
+
     /// Adds a hint to the node's refusal.
     pub fn refused(&self, error: Error) -> Error {
         error.with_hint(format!("The password came from {}. Check it, and the user name (--user).", self.origin))

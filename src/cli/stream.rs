@@ -37,6 +37,11 @@ impl Stream {
     pub fn certificate(&self) -> Option<&[u8]> {
         Some(self.tls.as_ref()?.peer_certificates()?.first()?.as_ref())
     }
+
+    /// The protocol that the handshake has agreed on.
+    pub fn protocol(&self) -> Option<&[u8]> {
+        self.tls.as_ref()?.alpn_protocol()
+    }
 }
 
 impl Read for Stream {

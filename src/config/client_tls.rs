@@ -5,13 +5,14 @@ use super::invalid;
 pub(crate) use crate::transport::crypto_provider;
 use crate::{Error, Result};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme, SupportedProtocolVersion,
     client::{
+        WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
     crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
 };
 use std::{
@@ -61,6 +62,16 @@ impl FromStr for SslMode {
 
 /// The settings of a TLS client. `root` is a PEM file or the word `system`, which is also the default of the modes that verify.
 pub fn client_config(mode: SslMode, root: Option<&Path>) -> Result<ClientConfig> {
+    strict_client_config(mode, root, Vec::new(), rustls::DEFAULT_VERSIONS)
+}
+
+/// The same with lists of revoked certificates, and for some versions of the protocol only.
+pub fn strict_client_config(
+    mode: SslMode,
+    root: Option<&Path>,
+    revoked: Vec<CertificateRevocationListDer<'static>>,
+    versions: &[&'static SupportedProtocolVersion],
+) -> Result<ClientConfig> {
     let trusted = match root.filter(|path| *path != Path::new("system")) {
         Some(path) => Some(read_roots(path)?),
         // Anyone can get a certificate for some name from a public authority.
@@ -75,8 +86,16 @@ pub fn client_config(mode: SslMode, root: Option<&Path>) -> Result<ClientConfig>
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().flatten().cloned());
     let algorithms = provider.signature_verification_algorithms;
-    let verifier = Verifier { trusted, roots, checks_name: mode == SslMode::VerifyFull, algorithms };
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let revocations = (!revoked.is_empty()).then(|| {
+        let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots.clone()), provider.clone());
+        builder.with_crls(revoked).enforce_revocation_expiration().build()
+    });
+    let revocations = revocations.transpose().map_err(|cause| {
+        invalid(format!("cannot use the revocation lists of sslcrl or sslcrldir: {cause}"))
+            .with_hint("Give lists of version 2, which have a CRL number.")
+    })?;
+    let verifier = Verifier { trusted, roots, revocations, checks_name: mode == SslMode::VerifyFull, algorithms };
+    let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions);
     let builder = builder.map_err(|cause| Error::internal("TLS has no protocol version").with_cause(cause))?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
@@ -114,6 +133,13 @@ pub fn explain_refusal(cause: &io::Error) -> Option<(String, &'static str)> {
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             ("it is not valid yet".into(), "Correct the clock of this machine or of the node.")
         }
+        CertificateError::Revoked => ("it is revoked".into(), "Give the server a new certificate."),
+        CertificateError::UnknownRevocationStatus
+        | CertificateError::ExpiredRevocationList
+        | CertificateError::ExpiredRevocationListContext { .. } => (
+            "there is no current revocation list of its authority".into(),
+            "Give the current list of each authority in its chain as sslcrl.",
+        ),
         _ => (
             "it is not signed by a trusted authority".into(),
             "Give the authority's certificate as sslrootcert; for a self-signed one, a copy of tls/server.crt from the node's \
@@ -127,6 +153,8 @@ struct Verifier {
     /// `None` accepts any certificate.
     trusted: Option<Vec<CertificateDer<'static>>>,
     roots: RootCertStore,
+    /// It checks the name last, so a wrong name means that nothing is revoked.
+    revocations: Option<Arc<WebPkiServerVerifier>>,
     checks_name: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -149,6 +177,13 @@ impl ServerCertVerifier for Verifier {
                 if matches!(why.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
                     && trusted.iter().any(|root| root.as_ref() == shown.as_ref()) => {}
             outcome => outcome?,
+        }
+        match self.revocations.as_ref().map(|it| it.verify_server_cert(shown, between, name, &[], now)) {
+            Some(Err(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            ))) => {}
+            Some(Err(error)) => return Err(error),
+            _ => {}
         }
         if self.checks_name {
             verify_server_name(&parsed, name)?;

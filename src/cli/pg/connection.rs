@@ -2,29 +2,22 @@
 //!
 //! Socket calls time out every [`POLL_INTERVAL`], so that an interrupt becomes a cancel request without a second thread.
 
-use super::{Target, scram};
+use super::Target;
 use crate::{
     Error, Result,
-    base::{limits::WIRE_BATCH_BYTES_MAX, saslprep, sqlstate::SqlState},
-    cli::{
-        login,
-        stream::{self, Stream},
-    },
-    env::Keepalive,
+    base::{limits::WIRE_BATCH_BYTES_MAX, sqlstate::SqlState},
+    cli::stream::Stream,
 };
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
-use postgres_protocol::{
-    authentication::md5_hash,
-    message::{
-        backend::{COPY_OUT_RESPONSE_TAG, DataRowBody, ErrorFields, Message, RowDescriptionBody},
-        frontend,
-    },
+use postgres_protocol::message::{
+    backend::{COPY_OUT_RESPONSE_TAG, DataRowBody, ErrorFields, Message, RowDescriptionBody},
+    frontend,
 };
 use std::{
     fmt::Display,
     io::{self, ErrorKind, Read, Write},
-    net::{TcpStream, ToSocketAddrs},
+    net::TcpStream,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -40,10 +33,7 @@ const INCOMING_BYTES_MAX: usize = 4 * WIRE_BATCH_BYTES_MAX;
 const COLLECTED_ROWS_MAX: usize = 1 << 20;
 const COPY_BOTH_RESPONSE_TAG: u8 = b'W';
 
-const NO_METHOD: &str = "the server authenticates with neither SCRAM-SHA-256 nor MD5";
-const NO_SCRAM: &str = "the server does not authenticate with SCRAM-SHA-256, so it is not a distdb node";
-const UNPROVEN: &str = "the server did not prove that it knows the password";
-const OTHER_PROTOCOL: &str = "the answer is not in the PostgreSQL protocol; is this the HTTP port?";
+pub(super) const OTHER_PROTOCOL: &str = "the answer is not in the PostgreSQL protocol; is this the HTTP port?";
 
 /// The values of a row as text; `None` is NULL.
 pub type Row = Vec<Option<String>>;
@@ -107,30 +97,14 @@ pub struct Connection {
 impl Connection {
     /// Connects, authenticates and waits until the session is ready. Prompts for a password if the node wants one and none is given.
     pub fn open(target: &Target) -> Result<Connection> {
-        if let Some(connection) = Connection::try_open(target)? {
-            return Ok(connection);
-        }
-        // On a new connection, because the node does not wait for a person to type.
-        let again = target.password.prompt(&target.user).map(|_| Connection::try_open(target)).transpose()?;
-        again.flatten().ok_or_else(|| login::password_needed(target.address(), &target.user))
+        super::open::open(target)
     }
 
-    /// `None` if the node wants a password and there is none.
-    fn try_open(target: &Target) -> Result<Option<Connection>> {
-        let has_two_forms =
-            || target.password.given().ok().flatten().is_some_and(|it| saslprep::alternative(&it.text).is_some());
-        match Connection::open_with(target, scram::libpq_key) {
-            Err(error) if error.state() == SqlState::INVALID_PASSWORD && has_two_forms() => {
-                Connection::open_with(target, |password| password.as_bytes().to_vec())
-            }
-            opened => opened,
-        }
-    }
-
-    /// `key_of` gives the form of the password that SCRAM gets.
-    fn open_with(target: &Target, key_of: fn(&str) -> Vec<u8>) -> Result<Option<Connection>> {
-        let (address, stream) = (target.address(), open_stream(target)?);
-        let mut connection = Connection {
+    /// A connection on which nothing has been sent yet.
+    pub(super) fn over(stream: Stream, address: String, timeout: Duration) -> io::Result<Connection> {
+        stream.tcp().set_read_timeout(Some(POLL_INTERVAL))?;
+        stream.tcp().set_write_timeout(Some(POLL_INTERVAL))?;
+        Ok(Connection {
             stream,
             address,
             input: BytesMut::new(),
@@ -140,67 +114,30 @@ impl Connection {
             interrupt: Arc::default(),
             is_cancel_sent: false,
             is_lost: false,
-            timeout: Some(target.connect_timeout),
+            timeout: Some(timeout),
             silence: Duration::ZERO,
-        };
-        let own = [("user", target.user.as_str()), ("database", &target.database), ("client_encoding", "UTF8")];
-        let more = target.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        connection.send(|out| frontend::startup_message(own.into_iter().chain(more), out))?;
-        if !connection.authenticate(target, key_of)? {
-            return Ok(None);
-        }
+        })
+    }
+
+    /// Reads what follows the authentication.
+    pub(super) fn wait_until_ready(&mut self) -> Result<()> {
         loop {
-            match connection.next()? {
+            match self.next()? {
                 Event::Failed(error) => return Err(error),
-                Event::Ready => break,
+                Event::Ready => return Ok(()),
                 _ => {}
             }
         }
-        connection.timeout = None;
-        Ok(Some(connection))
     }
 
-    /// Answers the node's challenges until it accepts. `false` if it wants a password and there is none.
-    fn authenticate(&mut self, target: &Target, key_of: fn(&str) -> Vec<u8>) -> Result<bool> {
-        let mut exchange = None;
-        loop {
-            match (self.receive()?, &mut exchange) {
-                (Message::AuthenticationOk, None) => return Ok(true),
-                (Message::AuthenticationSasl(body), None) => {
-                    let Some(password) = target.password.given()? else { return Ok(false) };
-                    let offered: Vec<String> =
-                        body.mechanisms().map(|name| Ok(name.into())).collect().map_err(|cause| self.lost(cause))?;
-                    let begun = scram::begin(&key_of(&password.text), &offered, self.stream.certificate());
-                    let (mechanism, scram) = begun.ok_or_else(|| self.lost(NO_SCRAM))?;
-                    self.send(|out| frontend::sasl_initial_response(mechanism, scram.message(), out))?;
-                    exchange = Some(scram);
-                }
-                (Message::AuthenticationMd5Password(body), None) if target.may_be_postgres => {
-                    let Some(password) = target.password.given()? else { return Ok(false) };
-                    let hash = md5_hash(target.user.as_bytes(), password.text.as_bytes(), body.salt());
-                    self.send(|out| frontend::password_message(hash.as_bytes(), out))?;
-                }
-                (Message::AuthenticationSaslContinue(body), Some(scram)) => {
-                    scram.update(body.data()).map_err(|cause| self.lost(cause))?;
-                    self.send(|out| frontend::sasl_response(scram.message(), out))?;
-                }
-                (Message::AuthenticationSaslFinal(body), Some(scram)) => {
-                    scram.finish(body.data()).map_err(|_| self.lost(UNPROVEN))?;
-                    exchange = None;
-                }
-                (Message::ErrorResponse(body), _) => {
-                    let error = notice(body.fields()).map_err(|cause| self.lost(cause))?.body;
-                    let password = target.password.given().ok().flatten();
-                    return Err(match password.filter(|_| error.state() == SqlState::INVALID_PASSWORD) {
-                        Some(password) => password.refused(error),
-                        None => error,
-                    });
-                }
-                (Message::NoticeResponse(_), _) => {}
-                (_, Some(_)) => return Err(self.lost(UNPROVEN)),
-                (_, None) => return Err(self.lost(if target.may_be_postgres { NO_METHOD } else { NO_SCRAM })),
-            }
-        }
+    /// `host:port` of the server that was reached.
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The server's certificate, if the connection has TLS.
+    pub(super) fn certificate(&self) -> Option<&[u8]> {
+        self.stream.certificate()
     }
 
     /// From now on, the running statement is cancelled when `flag` is set.
@@ -211,6 +148,10 @@ impl Connection {
     /// Gives up on the connection if the node is silent for this long.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = Some(timeout);
+    }
+
+    pub(super) fn clear_timeout(&mut self) {
+        self.timeout = None;
     }
 
     pub fn is_lost(&self) -> bool {
@@ -335,7 +276,7 @@ impl Connection {
         }))
     }
 
-    fn receive(&mut self) -> Result<Message> {
+    pub(super) fn receive(&mut self) -> Result<Message> {
         loop {
             if let Some(message) = self.poll_message()? {
                 return Ok(message);
@@ -429,7 +370,7 @@ impl Connection {
         stream.read(&mut [0]).map(drop)
     }
 
-    fn lost(&mut self, cause: impl Display) -> Error {
+    pub(super) fn lost(&mut self, cause: impl Display) -> Error {
         self.is_lost = true;
         Error::new(SqlState::CONNECTION_FAILURE, format!("the connection to {} failed: {cause}", self.address))
     }
@@ -443,57 +384,7 @@ impl Drop for Connection {
     }
 }
 
-fn connect(target: &Target) -> io::Result<TcpStream> {
-    let mut outcome = Err(io::Error::other("the name has no address"));
-    for address in (target.host.as_str(), target.port).to_socket_addrs()? {
-        outcome = outcome.or_else(|_| TcpStream::connect_timeout(&address, target.connect_timeout));
-    }
-    let stream = outcome?;
-    stream.set_nodelay(true)?;
-    // A statement may be silent for hours, so only the kernel can tell that the server has vanished.
-    Keepalive::default().apply(&stream)?;
-    stream.set_read_timeout(Some(target.connect_timeout))?;
-    Ok(stream)
-}
-
-/// Connects, and negotiates TLS.
-fn open_stream(target: &Target) -> Result<Stream> {
-    let address = target.address();
-    let failed = |cause: io::Error| {
-        stream::untrusted(&address, &cause).unwrap_or_else(|| {
-            let cause = if is_pause(&cause) { "timed out".into() } else { cause.to_string() };
-            Error::new(SqlState::CONNECTION_FAILURE, format!("no answer from {address}: {cause}")).with_hint(
-                "Is a node running there? Start one with `distdb start`, or select another with --host and --pg-port.",
-            )
-        })
-    };
-    let mut tcp = connect(target).map_err(failed)?;
-    let stream = match &target.tls {
-        Some(config) if offers_tls(&mut tcp).map_err(failed)? => {
-            Stream::tls(tcp, config, &target.host).map_err(failed)?
-        }
-        _ if target.requires_tls => return Err(stream::no_tls(&address)),
-        _ => Stream::plain(tcp),
-    };
-    stream.tcp().set_read_timeout(Some(POLL_INTERVAL)).map_err(failed)?;
-    stream.tcp().set_write_timeout(Some(POLL_INTERVAL)).map_err(failed)?;
-    Ok(stream)
-}
-
-/// Reads exactly one byte, so that nothing sent in the clear can pass for a part of the encrypted stream.
-fn offers_tls(tcp: &mut TcpStream) -> io::Result<bool> {
-    let (mut request, mut answer) = (BytesMut::new(), [0]);
-    frontend::ssl_request(&mut request);
-    tcp.write_all(&request)?;
-    tcp.read_exact(&mut answer)?;
-    match &answer {
-        b"S" => Ok(true),
-        b"N" => Ok(false),
-        _ => Err(io::Error::other(OTHER_PROTOCOL)),
-    }
-}
-
-fn is_pause(cause: &io::Error) -> bool {
+pub(super) fn is_pause(cause: &io::Error) -> bool {
     matches!(cause.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }
 
@@ -506,7 +397,7 @@ fn row(body: &DataRowBody) -> io::Result<Row> {
     body.ranges().map(|range| Ok(range.map(text))).collect()
 }
 
-fn notice(fields: ErrorFields<'_>) -> io::Result<Notice> {
+pub(super) fn notice(fields: ErrorFields<'_>) -> io::Result<Notice> {
     let fields: Vec<(u8, String)> =
         fields.map(|field| Ok((field.type_(), String::from_utf8_lossy(field.value_bytes()).into_owned()))).collect()?;
     let get = |kind: u8| fields.iter().find(|(found, _)| *found == kind).map(|(_, text)| text.as_str());

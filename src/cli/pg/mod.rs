@@ -2,11 +2,17 @@
 //!
 //! It uses the text format only. The `postgres` crate would bring a second runtime into the binary.
 
+mod authentication;
 mod connection;
 pub mod copy_text;
+mod hosts;
+mod open;
+mod passfile;
 mod relation;
 mod scram;
 mod target;
+mod tls;
+mod url;
 
 pub use connection::{Column, Connection, Event, Row, Transaction};
 pub use relation::Relation;
