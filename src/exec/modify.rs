@@ -289,7 +289,7 @@ impl<'a> Layout<'a> {
             let field = index.expression.as_ref().map(|expression| expression.evaluate(value));
             let value = field.as_ref().unwrap_or(value);
             if !index.collated.is_empty() {
-                check_text_length(self.table, value, data_type)?;
+                check_text_length(self.table, index.id, value, data_type)?;
             }
             null |= matches!(value, Value::Null);
             key::encode_value(value, data_type, part.descending, part.nulls_first, &mut draft.0);
@@ -351,23 +351,25 @@ pub fn row_key_of(table: &Table, buckets: u16, columns: &[u8]) -> Result<Vec<u8>
 }
 
 /// A collated key holds its text, so one that is too long is refused before the work of making its sort key.
-fn check_text_length(table: &Table, value: &Value, data_type: DataType) -> Result<()> {
+fn check_text_length(table: &Table, index: IndexId, value: &Value, data_type: DataType) -> Result<()> {
     let text = value.as_text().filter(|text| text.len() > KEY_BYTES_MAX && data_type.rules().is_some());
-    text.map_or(Ok(()), |text| check_key_length(table, Order::uncollated(data_type).key(text.as_bytes()).len()))
+    text.map_or(Ok(()), |text| check_key_length(table, index, Order::uncollated(data_type).key(text.as_bytes()).len()))
 }
 
 #[inline]
-fn check_key_length(table: &Table, length: usize) -> Result<()> {
+fn check_key_length(table: &Table, index: IndexId, length: usize) -> Result<()> {
     let length_max = if table.has_record_limits() { RECORD_ENCODED_KEY_BYTES_MAX } else { KEY_BYTES_MAX };
-    if length > length_max {
-        return Err(Error::new(
-            SqlState::PROGRAM_LIMIT_EXCEEDED,
-            format!("key of table \"{}\" has {length} bytes", table.name),
-        )
-        .with_detail(format!("The maximum is {length_max} bytes."))
-        .with_hint("Index a shorter column, or a hash of the value."));
-    }
-    Ok(())
+    if length > length_max { Err(long_key(table, index, length, length_max)) } else { Ok(()) }
+}
+
+/// `distdb replicate` finds the index by its name in the detail.
+#[cold]
+fn long_key(table: &Table, index: IndexId, length: usize, length_max: usize) -> Error {
+    let found = table.indexes.iter().find(|it| it.id == index);
+    let place = found.map(|index| format!(" for index \"{}\"", index.name)).unwrap_or_default();
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("key of table \"{}\" has {length} bytes", table.name))
+        .with_detail(format!("The maximum{place} is {length_max} bytes."))
+        .with_hint("Index a shorter column, or a hash of the value.")
 }
 
 /// A user key whose columns are encoded in place, behind room for its prefix.
@@ -392,7 +394,7 @@ impl KeyDraft {
     #[inline]
     fn finish(self, table: &Table, index: IndexId, bucket: PartitionId) -> Result<Vec<u8>> {
         let mut bytes = self.0;
-        check_key_length(table, bytes.len())?;
+        check_key_length(table, index, bytes.len())?;
         bytes[..key::PREFIX_BYTES].copy_from_slice(&key::prefix(table.storage, index, bucket));
         bytes.shrink_to(bytes.len() + Self::SPARE_BYTES_MAX);
         Ok(bytes)
@@ -401,7 +403,7 @@ impl KeyDraft {
 
 fn assemble(table: &Table, index: IndexId, partition: PartitionId, columns: &[u8]) -> Result<Vec<u8>> {
     let length = key::PREFIX_BYTES + columns.len();
-    check_key_length(table, length)?;
+    check_key_length(table, index, length)?;
     let mut bytes = Vec::with_capacity(length);
     bytes.extend_from_slice(&key::prefix(table.storage, index, partition));
     bytes.extend_from_slice(columns);

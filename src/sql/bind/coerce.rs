@@ -77,7 +77,8 @@ impl Binder<'_> {
 
     /// Decides the type of a parameter, or finds that it was decided.
     fn decide_parameter(&mut self, number: usize, to: DataType, span: Span) -> Result<Expr> {
-        let wanted = DataType { modifier: -1, ..to };
+        // The modifier of `int2vector` makes it a type of its own, with another text.
+        let wanted = if to.is_vector() { to } else { DataType { modifier: -1, ..to } };
         let decided = match self.parameters.get(number).copied().flatten().filter(|&known| !is_unknown(known)) {
             Some(known) if cast_context(known, wanted).is_some_and(|context| context <= CastContext::Assignment) => {
                 known
