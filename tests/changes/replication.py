@@ -13,10 +13,14 @@ class Replication:
     source: Server
     target: Node
     database: str
+    source_user: str | None = None
 
-    def create(self, schema: str, options: str = "") -> "Replication":
+    def create(self, schema: str, options: str = "", target_options: str | None = None) -> "Replication":
+        """By default the target has the locale that the source's server gives its databases."""
+        if target_options is None:
+            target_options = "DEFAULTS postgres" + (" LOCALE 'C'" if isinstance(self.source, Postgres) else "")
         self.source.sql(f"CREATE DATABASE {self.database} {options}")
-        self.target.sql(f"CREATE DATABASE {self.database} DEFAULTS postgres")
+        self.target.sql(f"CREATE DATABASE {self.database} {target_options}")
         self.on_source(schema)
         return self
 
@@ -27,7 +31,7 @@ class Replication:
         return self.target.sql(statements, self.database)
 
     def command(self, *flags: str) -> list[str]:
-        urls = [self.source.url(self.database), self.target.url(self.database)]
+        urls = [self.source.url(self.database, self.source_user), self.target.url(self.database)]
         return [str(self.servers.binary), "replicate", *urls, *flags]
 
     def start(self, *flags: str) -> Process:

@@ -55,6 +55,7 @@ def change_and_finish(shop: Replication, follower: Process) -> str:
     for change in CHANGES:
         shop.on_source(change)
     shop.wait_for_changes(follower)
+    assert_says(shop.run("--compare"), "The tables are equal")
     output = shop.run("--finish")
     assert follower.wait() == 0, follower.output()
     shop.assert_no_trace()
@@ -90,7 +91,8 @@ def from_postgresql(servers: Servers) -> None:
         ALTER TABLE parted1 REPLICA IDENTITY FULL;
         ALTER TABLE parted3 REPLICA IDENTITY FULL;
         INSERT INTO parted SELECT nullif(n % 400, 0), (ARRAY['', 'a ''b'])[n % 3] FROM generate_series(1, 1100) n""")
-    follower = shop.follow()
+    assert_says(shop.refusal("--check"), "the encoding: LATIN1 becomes UTF8", "--accept-differences")
+    follower = shop.follow("--accept-differences")
     assert_says(follower.output(), "table public.parts: it becomes one table")
     follower.wait_for("TCP keepalive", lambda: has_keepalive(follower))
     shop.on_source("UPDATE parts SET id = 12 WHERE id = 2; TRUNCATE part1; INSERT INTO parts VALUES (3, 'd')")
@@ -138,8 +140,8 @@ def refusals_leave_no_trace(servers: Servers) -> None:
         CREATE OPERATOR === (function = int4eq, leftarg = int, rightarg = int);
         CREATE RULE quiet AS ON DELETE TO child DO INSTEAD NOTHING;
         CREATE FUNCTION seed() RETURNS void LANGUAGE sql AS 'SELECT setseed(0)';
-        CREATE TABLE spans (span interval PRIMARY KEY);
-        INSERT INTO spans VALUES ('infinity');
+        CREATE TYPE span AS (length interval);
+        CREATE TABLE spans (span span, id serial PRIMARY KEY);
         SELECT lo_create(0)""")
     lost = ["table public.shapes", "view public.areas", "the rows of table public.cache", "aggregate public.total"]
     lost += ["the inheritance of", "operator public.===", "rule quiet", "the body of function", "the store of large"]
@@ -150,7 +152,10 @@ def refusals_leave_no_trace(servers: Servers) -> None:
     assert_says(it.refusal(), "--skip-unsupported")
     assert_says(it.run("--check", "--skip-unsupported"), "can be replicated")
     it.assert_no_trace()
-    assert_says(it.refusal("--skip-unsupported"), "cannot copy public.spans")
+    # No question to the source finds this row, so the copy fails.
+    it.on_source("INSERT INTO spans (span) SELECT ROW(n * interval '1 s')::span FROM generate_series(1, 99) n")
+    it.on_source("INSERT INTO spans VALUES (ROW('infinity'))")
+    assert_says(it.refusal("--skip-unsupported"), "Creating the slot", "cannot copy public.spans")
     it.assert_no_trace()
     assert_says(it.refusal("--finish"), "no replication")
     it.on_source("DELETE FROM spans; INSERT INTO child (n) VALUES (3)")
@@ -181,7 +186,7 @@ def an_owner_with_a_password(servers: Servers) -> None:
     assert_says(servers.distdb(*command, fails=True), "row-level security")
     postgres.sql("ALTER ROLE app BYPASSRLS")
     it.on_source("CREATE TABLE theirs (id int PRIMARY KEY); GRANT SELECT ON theirs TO app")
-    assert_says(servers.distdb(*command, "--check", fails=True), "does not own public.theirs")
+    assert_says(servers.distdb(*command, "--check", fails=True), "table public.theirs: the role does not own it")
     it.on_source("DROP TABLE theirs; REVOKE CREATE ON DATABASE shop FROM app")
     assert_says(servers.distdb(*command, "--check", fails=True), "lacks CREATE")
     it.on_source("GRANT CREATE ON DATABASE shop TO app")
@@ -290,7 +295,7 @@ def the_manual(servers: Servers) -> None:
     run_page(
         servers,
         "moving-from-postgresql.md",
-        {"db1:5432": f"{HOST}:{postgres.pg_port}"},
+        {"db1:5432": f"{HOST}:{postgres.pg_port}", "node1:5433": f"{HOST}:{node.pg_port}"},
         {"DISTDB_PG_PORT": str(node.pg_port)},
         keeps_running=lambda command: command.startswith("distdb replicate") and command.endswith("shop"),
     )

@@ -1,15 +1,22 @@
 //! Turns the changes of one table into statements for the target.
 
 use super::{
+    during,
     pgoutput::{Change, Relation, Value, malformed},
     pipeline::{Expected, Pipeline},
+    samples,
     schema::{self, Table},
+    slot::Stream,
 };
 use crate::{
     Result,
-    cli::pg::{Connection, identifier, literal},
+    cli::pg::{Connection, copy_text, identifier, literal},
 };
 use std::rc::Rc;
+
+/// The target takes longer rows than messages. So in a change with more text, the long values go through COPY.
+const BOUND_BYTES_MAX: usize = 2 << 20;
+const SHORT_VALUE_BYTES_MAX: usize = 1 << 10;
 
 /// A column of the stream.
 struct Column {
@@ -21,6 +28,8 @@ struct Column {
     is_key: bool,
     /// The first column of a B-tree index in the target.
     is_indexed: bool,
+    /// Of the type `bytea` or its array, whose text is twice as long.
+    is_binary: bool,
 }
 
 /// How the rows of a published table are written and found in the target.
@@ -31,18 +40,72 @@ pub struct Mapping {
     bound: Option<String>,
 }
 
-#[derive(Default)]
-struct Parameters<'a>(Vec<Option<&'a [u8]>>);
+/// The values of one row of a change that wait in a temporary table. The old and the new row might not fit into one.
+struct Staged<'a> {
+    table: &'static str,
+    columns: Vec<String>,
+    values: Vec<Option<&'a str>>,
+}
+
+/// Which of a change's rows a value is of.
+#[derive(Clone, Copy)]
+enum Image {
+    Old,
+    New,
+}
+
+struct Parameters<'a> {
+    bound: Vec<Option<&'a [u8]>>,
+    /// By [`Image`], for a long change.
+    staged: Option<[Staged<'a>; 2]>,
+}
 
 impl<'a> Parameters<'a> {
-    /// Returns the placeholder.
-    fn add(&mut self, value: &'a Value) -> Result<String> {
-        self.0.push(match value {
-            Value::Null => None,
-            Value::Text(text) => Some(text),
-            Value::Unchanged => return Err(malformed()),
-        });
-        Ok(format!("${}", self.0.len()))
+    fn of(change: &Change) -> Parameters<'a> {
+        let (old, row) = match change {
+            Change::Insert(row) | Change::Delete(row) => (None, row),
+            Change::Update { old, new } => (old.as_ref(), new),
+        };
+        let length = |value: &Value| if let Value::Text(text) = value { text.len() } else { 0 };
+        let is_long = old.into_iter().flatten().chain(row).map(length).sum::<usize>() > BOUND_BYTES_MAX;
+        let staged = |table| Staged { table, columns: Vec::new(), values: Vec::new() };
+        Parameters {
+            bound: Vec::new(),
+            staged: is_long.then(|| ["pg_temp.distdb_old", "pg_temp.distdb_new"].map(staged)),
+        }
+    }
+
+    /// Returns what stands for the value in the statement.
+    fn add(&mut self, image: Image, column: &Column, value: &'a Value) -> Result<String> {
+        match (value, &mut self.staged) {
+            (Value::Text(text), Some(staged)) if text.len() > SHORT_VALUE_BYTES_MAX => {
+                let staged = &mut staged[image as usize];
+                staged.values.push(Some(str::from_utf8(text).map_err(|_| malformed())?));
+                staged.columns.push(format!("c{} {}", staged.values.len(), column.type_name));
+                return Ok(format!("(SELECT c{} FROM {})", staged.values.len(), staged.table));
+            }
+            (Value::Text(text), _) => self.bound.push(Some(text)),
+            (Value::Null, _) => self.bound.push(None),
+            (Value::Unchanged, _) => return Err(malformed()),
+        }
+        Ok(format!("${}", self.bound.len()))
+    }
+
+    fn send(&self, sql: &str, table: &Rc<str>, pipeline: &mut Pipeline, stream: &mut Stream) -> Result<()> {
+        let staged = || self.staged.iter().flatten().filter(|staged| !staged.values.is_empty());
+        for Staged { table: name, columns, values } in staged() {
+            pipeline.push(
+                &format!("CREATE TEMPORARY TABLE {name} ({})", columns.join(", ")),
+                &[],
+                Expected::Success,
+            )?;
+            let mut row = Vec::new();
+            copy_text::write_row(values, &mut row);
+            let loaded = samples::load(pipeline.flush(stream)?, name, &row, || stream.keep_alive());
+            loaded.map_err(during(format!("cannot apply a change to {table}")))?;
+        }
+        pipeline.push(sql, &self.bound, Expected::Row(table.clone()))?;
+        staged().try_for_each(|staged| pipeline.push(&format!("DROP TABLE {}", staged.table), &[], Expected::Success))
     }
 }
 
@@ -55,27 +118,30 @@ impl Mapping {
             return Err(changed(&missing.name));
         }
         let oid = format!("{}::regclass", literal(&table.target));
-        let found: Vec<[String; 4]> = target.texts(&format!(
+        let found: Vec<[String; 5]> = target.texts(&format!(
             "SELECT attname, format_type(atttypid, atttypmod), \
              attnum IN (SELECT unnest(conkey) FROM pg_constraint WHERE conrelid = {oid} AND contype = 'p' AND NOT condeferrable), \
-             attnum IN (SELECT indkey[0] FROM pg_index WHERE indrelid = {oid} AND pg_get_indexdef(indexrelid) ~ ' USING btree ') \
+             attnum IN (SELECT indkey[0] FROM pg_index WHERE indrelid = {oid} AND pg_get_indexdef(indexrelid) ~ ' USING btree '), \
+             atttypid IN (SELECT oid FROM pg_type WHERE 'bytea'::regtype IN (oid, typelem, typbasetype)) \
              FROM pg_attribute WHERE attrelid = {oid} AND attnum > 0 AND NOT attisdropped"
         ))?;
         let primary =
-            Vec::from_iter(found.iter().filter(|[_, _, is_primary, _]| is_primary == "t").map(|[name, ..]| name));
+            Vec::from_iter(found.iter().filter(|[_, _, is_primary, ..]| is_primary == "t").map(|[name, ..]| name));
         let identifies = |name: &&String| relation.columns.iter().any(|it| it.name == **name && it.is_key);
         let uses_primary = !primary.is_empty() && primary.iter().all(identifies);
         let mut columns = Vec::new();
         for sent in &relation.columns {
             let copied = table.columns.iter().find(|it| it.name == sent.name && it.data_type == sent.data_type);
             let both = copied.zip(found.iter().find(|[name, ..]| *name == sent.name));
-            let (copied, [name, type_name, is_primary, is_indexed]) = both.ok_or_else(|| changed(&sent.name))?;
+            let (copied, [name, type_name, is_primary, is_indexed, is_binary]) =
+                both.ok_or_else(|| changed(&sent.name))?;
             columns.push(Column {
                 name: identifier(name),
                 type_name: type_name.clone(),
                 is_generated: copied.is_generated,
                 is_key: if uses_primary { is_primary == "t" } else { sent.is_key && !relation.has_full_identity },
                 is_indexed: is_indexed == "t",
+                is_binary: is_binary == "t",
             });
         }
         Ok(Mapping {
@@ -86,8 +152,8 @@ impl Mapping {
     }
 
     /// Queues the statement for a change.
-    pub fn apply(&self, change: &Change, pipeline: &mut Pipeline) -> Result<()> {
-        let (target, parameters) = (&self.target, &mut Parameters::default());
+    pub fn apply(&self, change: &Change, pipeline: &mut Pipeline, stream: &mut Stream) -> Result<()> {
+        let (target, parameters) = (&self.target, &mut Parameters::of(change));
         let sql = match change {
             Change::Insert(row) => self.insert(row, parameters)?,
             Change::Delete(row) => format!("DELETE FROM {target} WHERE {}", self.condition(row, parameters)?),
@@ -97,7 +163,7 @@ impl Mapping {
                     // An assignment to the key would take the slower path of a row that moves.
                     let stays = *value == Value::Unchanged || column.is_key && value == before;
                     if !stays && !column.is_generated {
-                        assignments.push(format!("{} = {}", column.name, parameters.add(value)?));
+                        assignments.push(format!("{} = {}", column.name, parameters.add(Image::New, column, value)?));
                     }
                 }
                 if assignments.is_empty() {
@@ -106,7 +172,7 @@ impl Mapping {
                 format!("UPDATE {target} SET {} WHERE {}", assignments.join(", "), self.condition(old, parameters)?)
             }
         };
-        pipeline.push(&sql, &parameters.0, Expected::Row(target.clone()))
+        parameters.send(&sql, target, pipeline, stream)
     }
 
     fn pairs<'a>(&self, row: &'a [Value]) -> Result<impl Iterator<Item = (&Column, &'a Value)>> {
@@ -117,7 +183,7 @@ impl Mapping {
         let (mut names, mut values) = (Vec::new(), Vec::new());
         for (column, value) in self.pairs(row)?.filter(|(column, _)| !column.is_generated) {
             names.push(column.name.as_str());
-            values.push(parameters.add(value)?);
+            values.push(parameters.add(Image::New, column, value)?);
         }
         Ok(match names.is_empty() {
             true => format!("INSERT INTO {} DEFAULT VALUES", self.target),
@@ -129,19 +195,26 @@ impl Mapping {
     fn condition<'a>(&self, row: &'a [Value], parameters: &mut Parameters<'a>) -> Result<String> {
         let mut terms = Vec::new();
         for (column, value) in self.pairs(row)?.filter(|(column, _)| column.is_key) {
-            terms.push(format!("{} = {}::{}", column.name, parameters.add(value)?, column.type_name));
+            terms.push(format!(
+                "{} = {}::{}",
+                column.name,
+                parameters.add(Image::Old, column, value)?,
+                column.type_name
+            ));
         }
         if !terms.is_empty() {
             terms.extend(self.bound.iter().map(|bound| format!("({bound})")));
             return Ok(terms.join(" AND "));
         }
         for (column, value) in self.pairs(row)?.filter(|(column, _)| !column.is_generated) {
-            let (name, typed) = (&column.name, format!("{}::{}", parameters.add(value)?, column.type_name));
+            let (name, typed) =
+                (&column.name, format!("{}::{}", parameters.add(Image::Old, column, value)?, column.type_name));
             if column.is_indexed && *value != Value::Null {
                 terms.push(format!("{name} = {typed}"));
             }
             // Some types have no equality, and that of others takes 1.0 for 1.00.
-            terms.push(format!("({name}::text IS NOT DISTINCT FROM {typed}::text)"));
+            let cast = if column.is_binary { "" } else { "::text" };
+            terms.push(format!("({name}{cast} IS NOT DISTINCT FROM {typed}{cast})"));
         }
         let same = if terms.is_empty() { "true".to_owned() } else { terms.join(" AND ") };
         Ok(format!("{same} AND ctid = (SELECT ctid FROM {} WHERE {same} LIMIT 1)", self.target))

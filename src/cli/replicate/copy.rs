@@ -5,8 +5,9 @@
 use super::{
     during, finish,
     plan::Plan,
+    postponed,
     schema::{self, Copied, Kind, Table},
-    servers::{SILENCE_MAX, Servers, Source},
+    servers::{Servers, Source},
     slot,
     state::{List, Phase, State, overtaken_if_duplicate},
     tell, values,
@@ -49,21 +50,23 @@ pub fn copy(servers: &Servers, source: &mut Source, plan: &Plan, state: &State) 
     tell(format!("Creating the slot {}, and copying {} tables.", state.slot, plan.tables.len()));
     let created = slot::create(servers, source, &state.slot, &plan.tables).map_err(overtaken_if_duplicate);
     let (position, mut snapshot) = created.map_err(during("cannot publish the source's tables"))?;
-    snapshot.set_timeout(SILENCE_MAX);
     let state = State { phase: Phase::Following, position, has_owners: plan.has_owners, ..state };
     let publication = schema::publication_fingerprint(source, &state.slot)?;
     List::DEFINITIONS.store(target, plan.fingerprint.iter().chain([&publication]))?;
     List::TABLES.store(target, plan.tables.iter().map(|table| &table.name))?;
-    List::LOSSES.store(target, &plan.losses)?;
+    List::LOSSES.store(target, &plan.trial.losses)?;
+    List::DIFFERENCES.store(target, &plan.trial.differences)?;
+    List::RECOMPUTED.store(target, &plan.trial.recomputed)?;
+    plan.exclusions.store(target)?;
     // The plan is older than the snapshot. The check may wait behind a statement that waits for the snapshot's locks.
     source.connection.query("SET lock_timeout = '5s'")?;
     Copied::load(source, target, &state)?;
     let mut left = BTreeMap::from_iter(plan.tables.iter().map(|table| (&table.name, table)));
     let (mut meter, mut rows) = (Meter::new("copying", source, &plan.tables)?, 0);
-    for item in &plan.items {
-        if matches!(item.kind, Kind::Define | Kind::Prepare) {
+    for item in &plan.trial.items {
+        if matches!(item.kind, Kind::Define | Kind::Prepare | Kind::Setting) {
             meter.bar.set_message(if left.is_empty() { "building indexes and constraints" } else { "copying" });
-            target.query(&item.text).map_err(during(format!("cannot create {}", item.object)))?;
+            postponed::define(target, item)?;
         } else if item.kind == Kind::Refresh {
             finish::refresh(target, &item.text)?;
         } else if item.kind == Kind::Rows
@@ -97,15 +100,8 @@ fn suspend(target: &mut Connection) -> Result<()> {
 /// Returns the number of rows.
 fn copy_rows(snapshot: &mut Connection, target: &mut Connection, table: &Table, meter: &mut Meter) -> Result<usize> {
     let columns = table.column_list();
-    target.start(&format!("COPY {} {columns} FROM STDIN", table.target))?;
+    begin_load(target, &format!("{} {columns}", table.target))?;
     snapshot.start(&format!("COPY {} {columns} TO STDOUT", table.name))?;
-    loop {
-        match target.next()? {
-            Event::CopyIn => break,
-            Event::Failed(error) => return Err(error),
-            _ => {}
-        }
-    }
     let (mut chunk, mut rows, mut is_complete) = (Vec::new(), 0, false);
     while !is_complete {
         match next_data(snapshot)? {
@@ -113,21 +109,44 @@ fn copy_rows(snapshot: &mut Connection, target: &mut Connection, table: &Table, 
             None => is_complete = true,
         }
         if is_complete || chunk.len() >= CHUNK_BYTES {
-            for piece in chunk.chunks(CHUNK_BYTES) {
-                if !target.copy_data(piece)? {
-                    target.copy_end(Some("the target refused a row"))?;
-                    target.finish()?;
-                }
-            }
+            send(target, &chunk, || Ok(()))?;
             rows += memchr::memchr_iter(b'\n', &chunk).count();
             meter.advance(table, chunk.len());
             chunk.clear();
         }
     }
-    target.copy_end(None)?;
-    target.finish()?;
+    end_load(target)?;
     meter.end(table);
     Ok(rows)
+}
+
+/// Starts COPY FROM. `into` is a table, and perhaps its columns.
+pub fn begin_load(target: &mut Connection, into: &str) -> Result<()> {
+    target.start(&format!("COPY {into} FROM STDIN"))?;
+    loop {
+        match target.next()? {
+            Event::CopyIn => return Ok(()),
+            Event::Failed(error) => return target.finish().and(Err(error)),
+            _ => {}
+        }
+    }
+}
+
+/// Sends data of that COPY, and calls `meanwhile` between its pieces. If the target refuses a row, the COPY is over.
+pub fn send(target: &mut Connection, data: &[u8], mut meanwhile: impl FnMut() -> Result<()>) -> Result<()> {
+    for piece in data.chunks(CHUNK_BYTES) {
+        meanwhile()?;
+        if !target.copy_data(piece)? {
+            target.copy_end(Some("the target refused a row"))?;
+            target.finish()?;
+        }
+    }
+    Ok(())
+}
+
+pub fn end_load(target: &mut Connection) -> Result<()> {
+    target.copy_end(None)?;
+    target.finish().map(drop)
 }
 
 /// The next piece of the output of COPY TO, or `None` once that has succeeded.

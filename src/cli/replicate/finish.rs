@@ -1,24 +1,23 @@
 //! Ends a replication. A follower may run meanwhile: it then applies the last changes, and goes on if this fails.
 
 use super::{
-    PAUSE_STEP, compare,
+    Options, PAUSE_STEP, compare,
     copy::EXPIRING_TABLES,
-    during, follow,
-    plan::try_statement,
-    refusal,
-    schema::{Copied, IS_OWN, Kind, Table},
+    follow::{self, Until},
+    postponed, refusal,
+    schema::{Copied, Kind, Table},
+    sequences,
     servers::{Servers, Source},
     slot,
     state::{List, Phase, State, overtaken},
-    tell, value, values,
+    tell,
+    trial::try_statement,
+    value, values,
 };
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
-    cli::{
-        pg::{Connection, literal},
-        table::printable,
-    },
+    cli::{pg::Connection, table::printable},
     env::shutdown,
 };
 use std::time::Duration;
@@ -27,51 +26,59 @@ use std::time::Duration;
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
 /// Does all but the cleaning up, and returns the state in the phase `Finished`.
-pub fn finish(servers: &Servers, target: &mut Connection, state: State) -> Result<State> {
-    if state.phase == Phase::Copying {
-        return Err(
-            refusal("the copy is not complete").with_hint("Run this command without --finish until it has caught up.")
-        );
-    }
+pub fn finish(servers: &Servers, target: &mut Connection, state: State, options: &Options) -> Result<State> {
+    require_copy(&state)?;
     let source = &mut servers.source()?;
     let copied = Copied::load(source, target, &state)?;
     require_no_writer(source, &copied.tables)?;
     tell("Waiting for the last changes.");
-    let state = catch_up(servers, source, target)?;
+    let catch_up = |source: &mut Source, target: &mut Connection| {
+        let now = source.position()?;
+        catch_up(servers, source, target, Until::After(now))
+    };
+    let state = catch_up(source, target)?;
     shutdown::pause(QUIET_TIME);
     let require_quiet = |source: &mut Source, target: &mut Connection| {
         require_no_writer(source, &copied.tables)?;
-        require_same_rows(&state, &catch_up(servers, source, target)?)
+        require_same_rows(&state, &catch_up(source, target)?)
     };
     require_quiet(source, target)?;
     tell(format!("Comparing {} tables, and setting the sequences.", copied.tables.len()));
-    target.query(&source.set_search_path)?;
-    let compared = source.with_search_path(|source| compare::differences(source, target, &copied.tables));
-    let differences = compared.map_err(during("cannot compare"))?;
-    target.query("SET search_path = ''")?;
-    for statement in sequence_values(source)? {
-        target.query(&statement).map_err(during("cannot set a sequence"))?;
-    }
+    let differences = compare::differences(source, None, target, &copied.tables)?;
+    sequences::copy(source, target)?;
     for view in copied.check(source)?.items.iter().filter(|item| item.kind == Kind::Refresh) {
         target.query(&format!("BEGIN; {}", source.set_search_path))?;
         refresh(target, &view.text)?;
         target.query("SET search_path = ''; COMMIT")?;
     }
     require_quiet(source, target)?;
-    if !differences.is_empty() {
-        let message = printable(&format!("the target differs from the source: {}", differences.join("; ")));
-        return Err(Error::new(SqlState::DATA_EXCEPTION, message)
-            .with_hint("Correct the target's rows and run --finish again, or give up with --abandon."));
-    }
-    end(target, state, Phase::Finished)
+    compare::require_none(&differences, options)?;
+    let locked = state.begin(target)?;
+    require_same_rows(&state, &locked)?;
+    end(target, State { phase: Phase::Finished, ..locked }, options.skips_unsupported)
 }
 
-/// Stores the last phase, after which no follower can commit, and turns on what the copy has turned off.
-pub fn end(target: &mut Connection, state: State, phase: Phase) -> Result<State> {
-    let ended = State { phase, ..state.begin(target)? };
-    if phase == Phase::Finished {
-        require_same_rows(&state, &ended)?;
+/// Does all but the cleaning up, and returns the state in the phase `Abandoned`.
+pub fn abandon(servers: &Servers, target: &mut Connection, state: State) -> Result<State> {
+    // The lock keeps a follower from adding rows with later values of sequences.
+    let locked = state.begin(target)?;
+    if state.phase == Phase::Following {
+        sequences::advance(servers, target)?;
     }
+    end(target, State { phase: Phase::Abandoned, ..locked }, true)
+}
+
+pub fn require_copy(state: &State) -> Result<()> {
+    if state.phase != Phase::Copying {
+        return Ok(());
+    }
+    Err(refusal("the copy is not complete")
+        .with_hint("Run this command without --compare or --finish until it has caught up."))
+}
+
+/// Turns on what the copy has turned off, and commits the last phase, after which no follower can commit. The state is locked.
+fn end(target: &mut Connection, ended: State, may_lose_constraints: bool) -> Result<State> {
+    postponed::create_all(target, may_lose_constraints)?;
     for statement in List::AT_END.load(target)? {
         if let Some(why) = try_statement(target, &statement)? {
             tell(format!("warning: {statement} failed: {why}"));
@@ -80,6 +87,9 @@ pub fn end(target: &mut Connection, state: State, phase: Phase) -> Result<State>
     for loss in List::LOSSES.load(target)? {
         tell(format!("was not carried over: {loss}"));
     }
+    for difference in List::DIFFERENCES.load(target)? {
+        tell(format!("changes answers: {difference}"));
+    }
     for table in values(target, EXPIRING_TABLES)? {
         tell(format!("note: row expiry is paused until you run ALTER TABLE {table} RESET (ttl_paused)"));
     }
@@ -87,16 +97,15 @@ pub fn end(target: &mut Connection, state: State, phase: Phase) -> Result<State>
     Ok(ended)
 }
 
-/// Waits until the target has all that the source has committed by now.
-fn catch_up(servers: &Servers, source: &mut Source, target: &mut Connection) -> Result<State> {
-    let goal = source.position()?;
+/// Waits until the target has reached a position. Without a follower, it applies the changes itself.
+pub fn catch_up(servers: &Servers, source: &mut Source, target: &mut Connection, until: Until) -> Result<State> {
     loop {
         let state = State::load(target)?.filter(|state| state.phase == Phase::Following).ok_or_else(overtaken)?;
-        if state.position >= goal {
+        if until.goal().is_some_and(|goal| state.position >= goal) {
             return Ok(state);
         } else if slot::is_active(source, &state.slot)? {
             shutdown::pause(PAUSE_STEP);
-        } else if let Err(error) = follow::follow(servers, Some(goal)) {
+        } else if let Err(error) = follow::follow(servers, until) {
             if error.state() != SqlState::OBJECT_IN_USE {
                 return Err(error);
             }
@@ -125,21 +134,6 @@ fn still_written(evidence: &str) -> Error {
     refusal("the source still has writers")
         .with_detail(printable(evidence))
         .with_hint("Stop them, also scheduled jobs and row expiry, and run --finish again.")
-}
-
-/// The statements that give the target's sequences the source's values. They pass over one that was left out.
-pub fn sequence_values(source: &mut Source) -> Result<Vec<String>> {
-    let names = format!(
-        "SELECT format('%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-         WHERE c.relkind = 'S' AND {IS_OWN}"
-    );
-    let names = values(&mut source.connection, &names)?;
-    let statement = |name: &String| {
-        let call =
-            format!("format('SELECT setval(to_regclass(%L), %L, %L)', {}, last_value, is_called)", literal(name));
-        value(&mut source.connection, &format!("SELECT {call} FROM {name}"))
-    };
-    names.iter().map(statement).collect()
 }
 
 /// Fills a materialized view, within a transaction. Its query may fail on today's rows, as it would in the source.

@@ -8,14 +8,14 @@ use super::{
     hash_partition, is_transient,
     pgoutput::{Lsn, Message, malformed},
     pipeline::{Expected, Pipeline},
-    refusal,
+    postponed, refusal,
     schema::{self, Copied, Table},
     servers::{SILENCE_MAX, Servers, Source},
     slot::{self, Stream},
     state::{self, Phase, State},
     tell,
 };
-use crate::{Result, base::sqlstate::SqlState};
+use crate::{Result, base::sqlstate::SqlState, cli::pg::Connection};
 use indicatif::ProgressBar;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,9 +30,52 @@ const SCHEMA_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a check of the schema is at least this many times as long as the check.
 const SCHEMA_PAUSE_FACTOR: u32 = 20;
 
-/// Follows until the position `until` is stored, or another command ends the replication.
-pub fn follow(servers: &Servers, until: Option<Lsn>) -> Result<()> {
+/// The advisory lock of the target that `--compare` holds while it has the stream. It ends with that command's session.
+const TAKEOVER: &str = "1684632436, 1919250540";
+
+/// Where following stops.
+#[derive(Clone, Copy)]
+pub enum Until {
+    /// When another command ends the replication.
+    End,
+    /// When this position or a later one is stored.
+    After(Lsn),
+    /// When this position is stored. It needs [`take_over`].
+    Exactly(Lsn),
+}
+
+impl Until {
+    pub fn goal(self) -> Option<Lsn> {
+        match self {
+            Until::End => None,
+            Until::After(goal) | Until::Exactly(goal) => Some(goal),
+        }
+    }
+}
+
+/// Waits for the follower's open transaction, and makes it give up the slot before the next.
+pub fn take_over(target: &mut Connection) -> Result<()> {
+    target.query(&format!("SELECT pg_advisory_lock({TAKEOVER})")).map(drop)
+}
+
+pub fn hand_back(target: &mut Connection) -> Result<()> {
+    target.query(&format!("SELECT pg_advisory_unlock({TAKEOVER})")).map(drop)
+}
+
+pub fn follow(servers: &Servers, until: Until) -> Result<()> {
+    loop {
+        match follow_once(servers, until) {
+            Err(error) if postponed::make_way(servers, &error)? => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+fn follow_once(servers: &Servers, until: Until) -> Result<()> {
     let (mut target, mut source) = (servers.target()?, servers.source()?);
+    if !matches!(until, Until::Exactly(_)) {
+        target.query(&format!("SELECT pg_advisory_xact_lock_shared({TAKEOVER})"))?;
+    }
     let state = State::load(&mut target)?.filter(|it| it.phase == Phase::Following).ok_or_else(state::overtaken)?;
     let stream = Stream::open(servers, &state)?;
     // No other reader can confirm a position from here on.
@@ -56,10 +99,11 @@ pub fn follow(servers: &Servers, until: Option<Lsn>) -> Result<()> {
         received: state.position,
         is_within_transaction: false,
         batch: None,
+        until,
         state,
         copied,
     };
-    let outcome = follower.run(&mut source, until);
+    let outcome = follower.run(&mut source);
     if outcome.as_ref().is_err_and(|error| !is_transient(error)) {
         // A changed schema is the likely cause, and the clearer one.
         follower.copied.check(&mut source)?;
@@ -85,10 +129,12 @@ struct Follower {
     /// Between a Begin and a Commit of the source.
     is_within_transaction: bool,
     batch: Option<Batch>,
+    until: Until,
 }
 
 impl Follower {
-    fn run(&mut self, source: &mut Source, until: Option<Lsn>) -> Result<()> {
+    fn run(&mut self, source: &mut Source) -> Result<()> {
+        let until = self.until.goal();
         let mut goal = Some(until.map_or_else(|| source.position(), Ok)?);
         if until.is_none() {
             tell(format!("Following the slot {}. End with --finish or --abandon.", self.state.slot));
@@ -134,9 +180,15 @@ impl Follower {
 
     fn take(&mut self, message: Message, source: &mut Source) -> Result<()> {
         match (message, self.is_within_transaction) {
+            (Message::Keepalive(position) | Message::Begin(position), false)
+                if let Until::Exactly(goal) = self.until
+                    && position >= goal =>
+            {
+                self.received = goal;
+            }
             (Message::Keepalive(_), true) => {}
             (Message::Keepalive(position), false) => self.received = self.received.max(position),
-            (Message::Begin, false) => self.is_within_transaction = true,
+            (Message::Begin(_), false) => self.is_within_transaction = true,
             (Message::Commit(position), true) if position > self.received => {
                 (self.received, self.is_within_transaction) = (position, false);
             }
@@ -148,7 +200,7 @@ impl Follower {
             }
             (Message::Row(oid, change), true) => {
                 self.batch()?.changes += 1;
-                self.mappings.get(&oid).ok_or_else(malformed)?.apply(&change, &mut self.pipeline)?;
+                self.mappings.get(&oid).ok_or_else(malformed)?.apply(&change, &mut self.pipeline, &mut self.stream)?;
             }
             (Message::Truncate(oids), true) => self.truncate(&oids, source)?,
             _ => return Err(malformed()),
@@ -163,6 +215,10 @@ impl Follower {
     fn batch(&mut self) -> Result<&mut Batch> {
         if self.batch.is_none() {
             self.pipeline.push("BEGIN", &[], Expected::Success)?;
+            if !matches!(self.until, Until::Exactly(_)) {
+                let is_free = format!("SELECT WHERE pg_try_advisory_xact_lock_shared({TAKEOVER})");
+                self.pipeline.push(&is_free, &[], Expected::State)?;
+            }
             // The rows of one statement come one by one, and may collide in between.
             self.pipeline.push("SET CONSTRAINTS ALL DEFERRED", &[], Expected::Success)?;
             let values = [&self.state.slot, &self.state.position.to_string()];

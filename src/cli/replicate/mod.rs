@@ -3,6 +3,7 @@
 //! The command keeps nothing itself. Each attempt connects, reads the [`state`] in the target and goes on from there, so a
 //! lost connection, a commit with an unknown outcome and a kill all take the same path.
 
+mod answers;
 mod apply;
 mod compare;
 mod copy;
@@ -12,13 +13,20 @@ mod hash_partition;
 mod pgoutput;
 mod pipeline;
 mod plan;
+mod postponed;
+mod rehearsal;
+mod samples;
 mod schema;
+mod sequences;
 mod servers;
 mod slot;
 mod state;
+mod trial;
 
 use self::{
+    follow::Until,
     plan::Plan,
+    schema::Copied,
     servers::{Servers, Source},
     state::{Phase, State},
 };
@@ -29,13 +37,13 @@ use super::{
     table::printable,
 };
 use crate::{Error, Result, base::sqlstate::SqlState, env::shutdown};
-use clap::Args;
+use clap::{ArgAction, Args};
 use std::{fmt::Display, path::PathBuf, time::Duration};
 
 pub const LONG_ABOUT: &str = "\
 Copy the schema and rows of a PostgreSQL or distdb database into an empty database, and follow its changes.
 
-It first lists what cannot be carried over. Then it creates a publication and a replication slot in the source, copies one \
+It first lists what cannot be carried over, and what would change the application's answers. Then it creates a publication and a replication slot in the source, copies one \
 snapshot, and applies whole transactions in order. You can kill it at any time and run it again. It stops if the source's \
 schema changes.
 
@@ -45,6 +53,7 @@ where the command needs a superuser.
 Examples:
   distdb replicate postgresql://postgres@db1/shop --database shop --check
   distdb replicate postgresql://postgres@db1/shop --database shop
+  distdb replicate postgresql://postgres@db1/shop --database shop --compare
   distdb replicate postgresql://postgres@db1/shop --database shop --finish";
 
 const PROGRAM: &str = "distdb replicate";
@@ -60,21 +69,20 @@ pub struct Replicate {
     source_url: String,
     /// The target, as such a URL; only the host is required. By default, the node on this machine
     url: Option<String>,
-    /// Only list what cannot be carried over
+    /// Only list what cannot be carried over, and what would change the application's answers
     #[arg(long, group = "action")]
     check: bool,
+    /// Rehearse --finish while the source is written: compare the tables, and name the first rows and columns that differ
+    #[arg(long, group = "action")]
+    compare: bool,
     /// Once the source's writers are stopped: apply the last changes, set the sequences, compare the tables and drop the slot
     #[arg(long, group = "action")]
     finish: bool,
-    /// Give up: drop the slot and the publication. The target keeps its rows
+    /// Give up: drop the slot and the publication. The target keeps its rows, and its sequences go on after them
     #[arg(long, group = "action")]
     abandon: bool,
-    /// Go on without the objects and rows that cannot be carried over
-    #[arg(long)]
-    skip_unsupported: bool,
-    /// Leave out owners and privileges
-    #[arg(long)]
-    no_owner: bool,
+    #[command(flatten)]
+    options: Options,
     /// File with the password for the source [default: that of the URL, then as for the target]
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
@@ -82,9 +90,30 @@ pub struct Replicate {
     target: TargetArgs,
 }
 
+/// What to leave out and what to accept.
+#[derive(Args)]
+struct Options {
+    /// Go on without the objects and rows that cannot be carried over, or that the source's role may not publish or read
+    #[arg(long = "skip-unsupported")]
+    skips_unsupported: bool,
+    /// Go on although some answers of the application will change, as with another locale or other stems
+    #[arg(long = "accept-differences")]
+    accepts_differences: bool,
+    /// Leave out a table, view or sequence, named as in SQL. Repeat the flag for more
+    #[arg(long = "exclude-table", value_name = "TABLE")]
+    excluded_tables: Vec<String>,
+    /// Leave out a schema with all its objects. Repeat the flag for more
+    #[arg(long = "exclude-schema", value_name = "SCHEMA")]
+    excluded_schemas: Vec<String>,
+    /// Leave out owners and privileges
+    #[arg(long = "no-owner", action = ArgAction::SetFalse)]
+    has_owners: bool,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Action {
     Check,
+    Compare,
     Follow,
     Finish,
     Abandon,
@@ -95,10 +124,15 @@ impl Replicate {
     pub fn run(self) -> Result<()> {
         let source = self.target.resolve_source(&self.source_url, self.source_password_file, PROGRAM)?;
         let servers = Servers::new(source, self.target.resolve(self.url.as_deref(), PROGRAM)?);
-        let flags = [(self.check, Action::Check), (self.finish, Action::Finish), (self.abandon, Action::Abandon)];
+        let flags = [
+            (self.check, Action::Check),
+            (self.compare, Action::Compare),
+            (self.finish, Action::Finish),
+            (self.abandon, Action::Abandon),
+        ];
         let action = flags.into_iter().find(|(is_given, _)| *is_given).map_or(Action::Follow, |(_, action)| action);
-        let options = plan::Options { has_owners: !self.no_owner, skips_unsupported: self.skip_unsupported };
-        let mut run = Run { servers, action, options, known: None, failures: 0, last_failure: String::new() };
+        let mut run =
+            Run { servers, action, options: self.options, known: None, failures: 0, last_failure: String::new() };
         loop {
             match run.attempt() {
                 Err(error) if run.may_retry(&error) => run.pause_after(&error),
@@ -112,7 +146,7 @@ impl Replicate {
 struct Run {
     servers: Servers,
     action: Action,
-    options: plan::Options,
+    options: Options,
     /// The state that the last attempt saw.
     known: Option<State>,
     /// Since the position last moved.
@@ -127,7 +161,7 @@ impl Run {
     }
 
     fn pause_after(&mut self, error: &Error) {
-        // That is how a follower learns of `--finish`.
+        // That is how a follower learns of `--finish` and `--compare`.
         let is_expected = self.failures == 0 && error.message() == state::overtaken().message();
         if !is_expected && self.last_failure != error.message() {
             self.last_failure = error.message().to_owned();
@@ -156,16 +190,26 @@ impl Run {
         if let Some(state) = stored.as_ref().filter(|state| state.source != self.servers.source_name()) {
             slot::require_publication(&mut self.servers.source()?, state)?;
         }
+        if let Some(state) = stored.as_ref().filter(|state| state.phase == Phase::Following)
+            && matches!(self.action, Action::Follow | Action::Compare | Action::Finish)
+        {
+            Copied::exclude_new(&self.servers, target, state, &self.options)?;
+        }
         let state = match (self.action, stored) {
             (Action::Check, _) => {
-                Plan::make(&self.servers, &mut self.servers.source()?, target, self.options)?;
+                Plan::make(&self.servers, &mut self.servers.source()?, target, &self.options)?;
                 show("The database can be replicated.\n");
                 return Ok(());
             }
             (_, Some(state)) if state.phase.has_ended() => state,
+            (Action::Compare, Some(state)) => {
+                rehearsal::compare(&self.servers, target, &state, &self.options)?;
+                show("The tables are equal.\n");
+                return Ok(());
+            }
             (Action::Follow, state) => return self.follow(target, state),
-            (Action::Finish, Some(state)) => finish::finish(&self.servers, target, state)?,
-            (Action::Abandon, Some(state)) => finish::end(target, state, Phase::Abandoned)?,
+            (Action::Finish, Some(state)) => finish::finish(&self.servers, target, state, &self.options)?,
+            (Action::Abandon, Some(state)) => finish::abandon(&self.servers, target, state)?,
             (_, None) => {
                 return Err(refusal("no replication into this database is under way")
                     .with_hint("It has ended already, or it has another target: see --database."));
@@ -180,7 +224,7 @@ impl Run {
         if state.as_ref().is_none_or(|state| state.phase == Phase::Copying) {
             self.copy(&mut self.servers.source()?, target, state)?;
         }
-        follow::follow(&self.servers, None)?;
+        follow::follow(&self.servers, Until::End)?;
         self.report_end()
     }
 
@@ -190,13 +234,13 @@ impl Run {
             state.begin(target)?;
             target.query("ROLLBACK")?;
         }
-        let plan = Plan::make(&self.servers, source, target, self.options)?;
+        let plan = Plan::make(&self.servers, source, target, &self.options)?;
         let state = state.map_or_else(|| State::create(target, &self.servers.source_name()), Ok)?;
         self.known = Some(state.clone());
         let outcome = copy::copy(&self.servers, source, &plan, &state);
         if outcome.as_ref().is_err_and(|error| !is_transient(error)) {
             // The next copy needs a new slot, and this one would fill the source's disk until then.
-            let undone = finish::end(target, state, Phase::Abandoned).and_then(|it| self.clean_up(target, &it));
+            let undone = finish::abandon(&self.servers, target, state).and_then(|it| self.clean_up(target, &it));
             if let Err(error) = undone {
                 tell(format!("warning: {}; run this command with --abandon", error.message()));
             }
@@ -214,7 +258,7 @@ impl Run {
     fn report_end(&self) -> Result<()> {
         show(match (self.known.as_ref().map(|state| state.phase), self.action) {
             (Some(Phase::Finished), _) => "Finished. The tables are equal, and the slot is dropped.\n",
-            (_, Action::Finish) => {
+            (_, Action::Finish | Action::Compare) => {
                 return Err(refusal("another command has ended the replication").with_hint("See its output."));
             }
             (Some(Phase::Abandoned), _) => "Abandoned. The slot is dropped.\n",

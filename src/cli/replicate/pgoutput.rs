@@ -65,7 +65,8 @@ pub enum Change {
 pub enum Message {
     /// Between transactions it says that all up to this position were sent.
     Keepalive(Lsn),
-    Begin,
+    /// With the position of the commit itself. A snapshot at a later position has the transaction.
+    Begin(Lsn),
     /// With the position after the transaction.
     Commit(Lsn),
     Relation(Relation),
@@ -84,7 +85,7 @@ impl Message {
             _ => return Err(malformed()),
         };
         Ok(Some(match input.byte()? {
-            b'B' => Message::Begin,
+            b'B' => Message::Begin(input.position()?),
             b'C' => {
                 // Flags, and the position of the commit itself.
                 input.take(9)?;

@@ -20,7 +20,7 @@ const ANSWERS_PER_FLUSH: usize = 16;
 /// What a statement must do.
 pub enum Expected {
     Success,
-    /// Change the state's row.
+    /// Find or change one row, unless another command has come between.
     State,
     /// Change one row of this table.
     Row(Rc<str>),

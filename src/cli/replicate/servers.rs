@@ -88,6 +88,11 @@ impl Servers {
         Ok(Source { connection, postgres_version, set_search_path, target_database: self.target.database.clone() })
     }
 
+    /// Sessions on the source and the target that have the settings which an application would get.
+    pub fn plain_sessions(&self) -> Result<(Connection, Connection)> {
+        Ok((Connection::open(&self.source)?, Connection::open(&self.target)?))
+    }
+
     /// A replication connection to the source.
     pub fn replication(&self) -> Result<Connection> {
         let mut source = self.source.clone();

@@ -7,7 +7,7 @@ use super::{
     pgoutput::{self, Lsn, Message},
     refusal,
     schema::Table,
-    servers::{Servers, Source},
+    servers::{self, Servers, Source},
     state::State,
     value,
 };
@@ -30,16 +30,34 @@ const RELEASE_POLLS: usize = 100;
 pub fn create(servers: &Servers, source: &mut Source, slot: &str, tables: &[Table]) -> Result<(Lsn, Connection)> {
     remove(source, slot)?;
     // FOR ALL TABLES would break the updates of a later table that has no replica identity.
-    let names = Vec::from_iter(tables.iter().map(|table| format!("ONLY {}", table.name))).join(", ");
+    let names = only(tables);
     let (name, members) = (identifier(slot), if tables.is_empty() { "" } else { "FOR TABLE" });
     let options = if source.publishes_generated_columns() { "WITH (publish_generated_columns = stored)" } else { "" };
     source.connection.query(&format!("CREATE PUBLICATION {name} {members} {names} {options}"))?;
+    with_snapshot(servers, source, &name, tables)
+}
+
+/// The source's present position, and a session whose transaction reads the snapshot there.
+pub fn snapshot(servers: &Servers, source: &mut Source, slot: &str, tables: &[Table]) -> Result<(Lsn, Connection)> {
+    let name = format!("{slot}_{}", value(&mut source.connection, "SELECT left(md5(gen_random_uuid()::text), 8)")?);
+    let (position, mut snapshot) = with_snapshot(servers, source, &format!("{} TEMPORARY", identifier(&name)), tables)?;
+    // It would make the source keep its log.
+    snapshot.query(&format!("SELECT pg_drop_replication_slot({})", literal(&name)))?;
+    Ok((position, snapshot))
+}
+
+fn only(tables: &[Table]) -> String {
+    Vec::from_iter(tables.iter().map(|table| format!("ONLY {}", table.name))).join(", ")
+}
+
+/// Creates a slot. `name` is quoted, and may be followed by an option.
+fn with_snapshot(servers: &Servers, source: &Source, name: &str, tables: &[Table]) -> Result<(Lsn, Connection)> {
     let mut snapshot = servers.replication()?;
     snapshot.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ")?;
     let mut created = snapshot.texts(&format!("CREATE_REPLICATION_SLOT {name} LOGICAL pgoutput USE_SNAPSHOT"))?;
     let [_, position]: [String; 2] = created.pop().unwrap_or_default();
     if !tables.is_empty() {
-        snapshot.query(&format!("LOCK TABLE {names} IN ACCESS SHARE MODE"))?;
+        snapshot.query(&format!("LOCK TABLE {} IN ACCESS SHARE MODE", only(tables)))?;
     }
     // In PostgreSQL, a table that was truncated or rewritten before the lock looks empty to the snapshot.
     let rewritten = format!(
@@ -47,8 +65,9 @@ pub fn create(servers: &Servers, source: &mut Source, slot: &str, tables: &[Tabl
         Table::oids(tables)
     );
     if source.postgres_version.is_some() && !snapshot.query(&rewritten)?.is_empty() {
-        return Err(Error::new(SqlState::SERIALIZATION_FAILURE, "a table was rewritten as the copy began"));
+        return Err(Error::new(SqlState::SERIALIZATION_FAILURE, "a table was rewritten as its snapshot was taken"));
     }
+    snapshot.set_timeout(servers::SILENCE_MAX);
     Ok((position.parse()?, snapshot))
 }
 

@@ -146,10 +146,20 @@ impl List {
     pub const LOSSES: List = List("left out");
     /// The statements to run when the replication ends.
     pub const AT_END: List = List("at end");
+    /// The tables and schemas that are left out.
+    pub const EXCLUDED: List = List("excluded");
+    /// The accepted differences in the application's answers.
+    pub const DIFFERENCES: List = List("difference");
+    /// The generated columns among them, which are not compared.
+    pub const RECOMPUTED: List = List("recomputed");
+    /// In turns, an object that the rows did not fit and the statement that creates it.
+    pub const POSTPONED: List = List("postponed");
 
+    /// Appends entries, within a transaction that has locked the state.
     pub fn store<'a>(self, target: &mut Connection, entries: impl IntoIterator<Item = &'a String>) -> Result<()> {
-        let rows =
-            entries.into_iter().enumerate().map(|(place, it)| format!("('{}', {place}, {})", self.0, literal(it)));
+        let count = format!("SELECT count(*) FROM distdb_replicate.lists WHERE list = '{}'", self.0);
+        let places = value(target, &count)?.parse().unwrap_or(0usize)..;
+        let rows = places.zip(entries).map(|(place, it)| format!("('{}', {place}, {})", self.0, literal(it)));
         for rows in Vec::from_iter(rows).chunks(ENTRIES_PER_INSERT) {
             target.query(&format!("INSERT INTO distdb_replicate.lists VALUES {}", rows.join(", ")))?;
         }

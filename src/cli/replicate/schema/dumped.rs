@@ -1,6 +1,6 @@
 //! The items of a distdb source, from the steps of its dump.
 
-use super::{Item, Kind, Table};
+use super::{Excluded, Item, Kind, Table};
 use crate::{
     Result,
     base::dump_step::Action,
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 const LABEL_CHARS_MAX: usize = 120;
 
 /// The steps are in the order of their dependencies, so one phase has them all.
-pub fn items(source: &mut Source, tables: &[Table], has_owners: bool) -> Result<Vec<Item>> {
+pub fn items(source: &mut Source, tables: &[Table], has_owners: bool, excluded: &Excluded) -> Result<Vec<Item>> {
     let connection = &mut source.connection;
     // The dump passes the session's search path on to the steps that call routines.
     connection.query(&source.set_search_path)?;
@@ -23,12 +23,18 @@ pub fn items(source: &mut Source, tables: &[Table], has_owners: bool) -> Result<
         match step.action {
             Action::Lock | Action::PrintResult => {}
             Action::Warn => items.push(Item::new(0, Kind::Note, "as in a dump", &step.statement)),
-            Action::Print | Action::PrintChecked => items.extend(statement(&step.statement)),
+            Action::Print | Action::PrintChecked => {
+                items.extend(
+                    statement(&step.statement).filter(|it| it.kind == Kind::Prepare || !is_about(&it.text, excluded)),
+                );
+            }
             Action::Copy | Action::CopySiblings => {
                 let name = leading_name(step.statement.trim_start_matches("COPY "));
                 if let Some(table) = tables.get(name) {
                     items.push(Item::rows(0, table));
-                } else if !connection.query(&format!("SELECT FROM {name} LIMIT 1"))?.is_empty() {
+                } else if !excluded.relations.contains_key(name)
+                    && !connection.query(&format!("SELECT FROM {name} LIMIT 1"))?.is_empty()
+                {
                     items.push(Item::new(
                         0,
                         Kind::Loss,
@@ -60,6 +66,32 @@ fn statement(text: &str) -> Option<Item> {
         _ => format!("`{}`", String::from_iter(text.chars().take_while(|it| *it != '\n').take(LABEL_CHARS_MAX))),
     };
     Some(Item::new(0, kind, &object, text))
+}
+
+/// Whether a statement of the dump is about something that is left out. Its first schema or qualified name says that.
+fn is_about(statement: &str, excluded: &Excluded) -> bool {
+    let (mut is_quoted, mut follows_schema) = (false, false);
+    let words = statement.split(|it: char| {
+        is_quoted ^= it == '"';
+        !is_quoted && (it.is_whitespace() || "(),;'".contains(it))
+    });
+    for word in words {
+        let mut is_quoted = false;
+        let parts = Vec::from_iter(word.split(|it: char| {
+            is_quoted ^= it == '"';
+            !is_quoted && it == '.'
+        }));
+        match parts[..] {
+            [schema, name, ..] => {
+                return excluded.schemas.contains_key(schema)
+                    || excluded.relations.contains_key(&format!("{schema}.{name}"));
+            }
+            ["IF" | "NOT" | "EXISTS"] => {}
+            [schema] if follows_schema => return excluded.schemas.contains_key(schema),
+            _ => follows_schema = word == "SCHEMA",
+        }
+    }
+    false
 }
 
 /// The text up to the first space outside quotes.

@@ -1,21 +1,24 @@
 //! The source's schema: the items that recreate it, its tables, and a fingerprint that shows its changes.
 
 mod dumped;
+mod exclusions;
 mod tables;
 
-pub use tables::{IS_OWN, Table};
+pub use exclusions::Exclusions;
+pub use tables::{Column, IS_OWN, Table};
 
+use self::exclusions::Excluded;
 use super::{
-    refusal,
-    servers::Source,
+    Options, refusal,
+    servers::{Servers, Source},
     state::{List, State},
-    values,
+    tell, values,
 };
 use crate::{
     Error, Result,
     cli::pg::{Connection, literal},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 const POSTGRES_ITEMS: &str = include_str!("postgres.sql");
@@ -30,6 +33,8 @@ pub enum Kind {
     Define,
     /// Statements about the session, roles or the database itself. These may change, as when a user stops the writers.
     Prepare,
+    /// Statements that store a setting of the source's server or roles. Their refusal is a difference, and no loss.
+    Setting,
     /// Statements that only the trial runs.
     Probe,
     /// The name of a table whose rows are copied at this point.
@@ -38,7 +43,9 @@ pub enum Kind {
     Refresh,
     /// Why the object cannot be carried over.
     Loss,
-    /// A difference that loses neither a definition nor a row.
+    /// Why the application would get other answers.
+    Difference,
+    /// Something that changes neither a definition, a row nor an answer.
     Note,
 }
 
@@ -55,7 +62,7 @@ pub struct Item {
 }
 
 impl Item {
-    fn new(phase: u8, kind: Kind, object: &str, text: &str) -> Item {
+    pub fn new(phase: u8, kind: Kind, object: &str, text: &str) -> Item {
         Item { phase, kind, object: object.into(), holder: String::new(), text: text.into() }
     }
 
@@ -74,11 +81,12 @@ pub struct Schema {
 }
 
 impl Schema {
-    pub fn read(source: &mut Source, has_owners: bool) -> Result<Schema> {
-        let tables = tables::read(source)?;
+    pub fn read(source: &mut Source, has_owners: bool, exclusions: &Exclusions) -> Result<Schema> {
+        let (mut tables, excluded) = (tables::read(source)?, exclusions.resolve(&mut source.connection)?);
+        tables.retain(|table| !excluded.relations.contains_key(&table.name));
         let is_postgres = source.postgres_version.is_some();
         let read_items = if is_postgres { postgres_items } else { dumped::items };
-        let items = read_items(source, &tables, has_owners)?;
+        let items = read_items(source, &tables, has_owners, &excluded)?;
         let watched = items.iter().filter(|item| matches!(item.kind, Kind::Define | Kind::Loss));
         let definitions = watched
             .map(|it| hashed(&it.object, if is_postgres { &it.text } else { dumped::without_placement(&it.text) }));
@@ -92,10 +100,16 @@ fn hashed(object: &str, definition: &str) -> String {
     format!("{:016x} {object}", xxh3_64(definition.as_bytes()))
 }
 
-fn postgres_items(source: &mut Source, tables: &[Table], has_owners: bool) -> Result<Vec<Item>> {
-    let database = literal(&source.target_database);
-    let query =
-        format!("WITH RECURSIVE given (has_owners, target) AS (VALUES ({has_owners}, {database})),\n{POSTGRES_ITEMS}");
+fn postgres_items(source: &mut Source, tables: &[Table], has_owners: bool, excluded: &Excluded) -> Result<Vec<Item>> {
+    let oids = |oids: &BTreeMap<String, String>| Vec::from_iter(oids.values().map(String::as_str)).join(",");
+    let query = format!(
+        "WITH RECURSIVE given (has_owners, target) AS (VALUES ({has_owners}, {})), \
+         excluded_relations (oid) AS (SELECT unnest('{{{}}}'::oid[])), \
+         excluded_schemas (oid) AS (SELECT unnest('{{{}}}'::oid[])),\n{POSTGRES_ITEMS}",
+        literal(&source.target_database),
+        oids(&excluded.relations),
+        oids(&excluded.schemas)
+    );
     let mut items = vec![Item::new(ROWS_PHASE, Kind::Prepare, "the search path", &source.set_search_path)];
     items.extend(tables.iter().map(|table| Item::rows(ROWS_PHASE, table)));
     for [phase, kind, object, holder, text] in source.connection.texts(&query)? {
@@ -104,6 +118,7 @@ fn postgres_items(source: &mut Source, tables: &[Table], has_owners: bool) -> Re
             "prepare" => Kind::Prepare,
             "probe" => Kind::Probe,
             "refresh" => Kind::Refresh,
+            "difference" => Kind::Difference,
             "note" => Kind::Note,
             _ => Kind::Loss,
         };
@@ -120,16 +135,53 @@ pub struct Copied {
     fingerprint: BTreeSet<String>,
     slot: String,
     has_owners: bool,
+    exclusions: Exclusions,
 }
 
 impl Copied {
     /// Fails if the source's schema is another now.
     pub fn load(source: &mut Source, target: &mut Connection, state: &State) -> Result<Copied> {
-        let fingerprint = BTreeSet::from_iter(List::DEFINITIONS.load(target)?);
-        let copied = Copied { tables: Vec::new(), fingerprint, slot: state.slot.clone(), has_owners: state.has_owners };
+        let copied = Copied::stored(target, state)?;
         let (mut tables, names) = (copied.check(source)?.tables, BTreeSet::from_iter(List::TABLES.load(target)?));
         tables.retain(|table| names.contains(&table.name));
         Ok(Copied { tables, ..copied })
+    }
+
+    /// Without the tables.
+    fn stored(target: &mut Connection, state: &State) -> Result<Copied> {
+        let (fingerprint, exclusions) =
+            (BTreeSet::from_iter(List::DEFINITIONS.load(target)?), Exclusions::load(target)?);
+        Ok(Copied {
+            tables: Vec::new(),
+            fingerprint,
+            slot: state.slot.clone(),
+            has_owners: state.has_owners,
+            exclusions,
+        })
+    }
+
+    /// Leaves out what the source has got since the copy, if the options cover all of it.
+    pub fn exclude_new(servers: &Servers, target: &mut Connection, state: &State, options: &Options) -> Result<()> {
+        if !options.skips_unsupported && options.excluded_tables.is_empty() && options.excluded_schemas.is_empty() {
+            return Ok(());
+        }
+        let (source, mut copied) = (&mut servers.source()?, Copied::stored(target, state)?);
+        if copied.check(source).is_ok() {
+            return Ok(());
+        }
+        let (chosen, losses) = Exclusions::choose(source, options)?;
+        copied.exclusions = copied.exclusions.with(&chosen);
+        let reported = List::LOSSES.load(target)?;
+        let losses = Vec::from_iter(losses.iter().filter(|loss| !reported.contains(loss)));
+        // Otherwise the caller's own check names the objects.
+        if (losses.is_empty() || options.skips_unsupported) && copied.check(source).is_ok() {
+            let state = state.begin(target)?;
+            losses.iter().for_each(|loss| tell(format!("cannot be carried over: {loss}")));
+            List::LOSSES.store(target, losses)?;
+            chosen.store(target)?;
+            state.commit(target)?;
+        }
+        Ok(())
     }
 
     /// Reads the schema, and fails with the objects that differ.
@@ -139,7 +191,7 @@ impl Copied {
     }
 
     fn check_once(&self, source: &mut Source) -> Result<Schema> {
-        let mut schema = Schema::read(source, self.has_owners)?;
+        let mut schema = Schema::read(source, self.has_owners, &self.exclusions)?;
         schema.fingerprint.insert(publication_fingerprint(source, &self.slot)?);
         let (old, new) =
             (only_in(&self.fingerprint, &schema.fingerprint), only_in(&schema.fingerprint, &self.fingerprint));
@@ -178,7 +230,8 @@ pub fn publication_fingerprint(source: &mut Source, name: &str) -> Result<String
 
 pub fn changed(cause: &str) -> Error {
     refusal(format!("the source's schema has changed: {cause}")).with_hint(
-        "Undo the change and run this command again. If rows depend on the change, run it with --abandon and start \
+        "Undo the change, or leave a new table out with --exclude-table, and run this command again. \
+         If rows depend on the change, run it with --abandon and start \
          again with an empty database. Until then the slot makes the source keep its changes.",
     )
 }

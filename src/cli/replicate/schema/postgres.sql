@@ -1,5 +1,6 @@
 -- The items of a PostgreSQL database, as `Item` in mod.rs describes them. The caller begins the WITH clause with
--- `given (has_owners, target)`. The search path is empty, so all names come qualified.
+-- `given (has_owners, target)`, `excluded_relations (oid)` and `excluded_schemas (oid)`.
+-- The search path is empty, so all names come qualified.
 -- Columns that only some versions have are read through to_jsonb.
 --
 -- Phases: 1 roles, schemas and extensions; 2 types, routines, sequences and tables; 3 defaults and views; 4 owners;
@@ -13,16 +14,18 @@ objects AS MATERIALIZED (
     FROM (
         SELECT tableoid, oid, oid, nspowner, nspacl FROM pg_namespace
         UNION ALL SELECT tableoid, oid, relnamespace, relowner, relacl FROM pg_class WHERE relkind NOT IN ('i', 'I', 'c')
+            AND oid NOT IN (TABLE excluded_relations)
         UNION ALL SELECT tableoid, oid, typnamespace, typowner, typacl FROM pg_type
         UNION ALL SELECT tableoid, oid, pronamespace, proowner, proacl FROM pg_proc
         UNION ALL SELECT tableoid, oid, collnamespace, collowner, NULL FROM pg_collation
         UNION ALL SELECT tableoid, oid, stxnamespace, NULL, NULL FROM pg_statistic_ext
+            WHERE stxrelid NOT IN (TABLE excluded_relations)
         UNION ALL SELECT tableoid, oid, dictnamespace, dictowner, NULL FROM pg_ts_dict
         UNION ALL SELECT tableoid, oid, cfgnamespace, cfgowner, NULL FROM pg_ts_config
     ) o (class, id, namespace, owner, acl)
     JOIN pg_namespace n ON n.oid = o.namespace, pg_identify_object(o.class, o.id, 0) i
     WHERE (o.id >= 16384 OR o.id = 2200 AND o.class = n.tableoid) AND n.nspname !~ '^pg_(temp|toast)'
-        AND n.nspname <> 'information_schema'
+        AND n.nspname <> 'information_schema' AND n.oid NOT IN (TABLE excluded_schemas)
         AND NOT EXISTS (
             SELECT FROM pg_depend d WHERE d.classid = o.class AND d.objid = o.id
                 AND (d.deptype = 'e' OR d.deptype = 'i' AND o.class <> 'pg_class'::regclass))
@@ -52,11 +55,6 @@ sequences AS (
 this_database AS (
     SELECT d.*, format('DATABASE %I', target) AS target FROM pg_database d, given WHERE datname = current_database()
 ),
-settings AS (
-    SELECT setrole, target, split_part(entry, '=', 1) AS name, substr(entry, strpos(entry, '=') + 1) AS value
-    FROM this_database d JOIN pg_db_role_setting ON setdatabase = d.oid, unnest(setconfig) entry
-    WHERE setrole = 0 OR (SELECT has_owners FROM given)
-),
 acls (phase, kind, label, holder, prefix, target, column_list, owner, acl) AS (
     SELECT 5, 'define', 'the list of privileges on ' || label, label, '',
         CASE WHEN type ~ 'view|table' THEN 'TABLE' ELSE keyword END || ' ' || name, '', owner, acl
@@ -74,13 +72,13 @@ acls (phase, kind, label, holder, prefix, target, column_list, owner, acl) AS (
             ' IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace, ' '),
         CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' WHEN 'f' THEN 'FUNCTIONS' WHEN 'T' THEN 'TYPES'
             WHEN 'n' THEN 'SCHEMAS' ELSE 'LARGE OBJECTS' END, '', defaclrole, defaclacl
-    FROM pg_default_acl
+    FROM pg_default_acl WHERE defaclnamespace NOT IN (TABLE excluded_schemas)
 ),
 roles AS (
     SELECT oid, rolname, rolsuper, rolbypassrls FROM pg_roles, given WHERE rolname !~ '^pg_' AND (
         oid IN (SELECT unnest(polroles) FROM pg_policy) OR has_owners AND oid IN (
             SELECT owner FROM carried UNION SELECT owner FROM acls UNION SELECT datdba FROM this_database
-            UNION SELECT setrole FROM settings
+            UNION SELECT setrole FROM pg_db_role_setting JOIN this_database d ON setdatabase = d.oid
             UNION SELECT grantee FROM acls, unnest(acl) entry, aclexplode(ARRAY[entry])))
 ),
 -- How many views lie between a view and a materialized view that it reads. Views can form a cycle.
@@ -105,7 +103,7 @@ items (phase, place, kind, object, holder, text) AS (
     UNION ALL
     SELECT 1, oid, 'define', format('extension %I', extname), '',
         format('CREATE EXTENSION IF NOT EXISTS %I WITH SCHEMA %s', extname, extnamespace::regnamespace)
-    FROM pg_extension WHERE extname <> 'plpgsql'
+    FROM pg_extension WHERE extname <> 'plpgsql' AND extnamespace NOT IN (TABLE excluded_schemas)
 
     UNION ALL
     SELECT 2, id, 'define', label, '', format('CREATE COLLATION %s (%s%s%s)', name,
@@ -138,7 +136,15 @@ items (phase, place, kind, object, holder, text) AS (
             ' DEFAULT ' || pg_get_expr(typdefaultbin, 0), CASE WHEN typnotnull THEN ' NOT NULL' END) END
     FROM types t WHERE typtype IN ('e', 'c', 'd')
     UNION ALL
-    SELECT CASE WHEN convalidated THEN 2 ELSE 7 END, c.oid, 'define', format('constraint %I on domain %s', conname, name),
+    -- Old rows may violate a check that is not immutable, so it follows them. A domain within another type cannot be altered then.
+    SELECT CASE WHEN NOT convalidated THEN 7
+            WHEN EXISTS (SELECT FROM pg_attribute JOIN pg_class a ON a.oid = attrelid
+                WHERE atttypid = t.typarray OR atttypid = t.oid AND a.relkind = 'c') THEN 2
+            WHEN conbin::text ~ 'SQLVALUEFUNCTION' OR EXISTS (
+                SELECT FROM regexp_matches(conbin::text, 'funcid (\d+)', 'g') id JOIN pg_proc p ON p.oid = id[1]::oid
+                WHERE provolatile <> 'i' OR p.oid >= 16384) THEN 7
+            ELSE 2 END,
+        c.oid, 'define', format('constraint %I on domain %s', conname, name),
         label, format('ALTER DOMAIN %s ADD CONSTRAINT %I %s', name, conname, pg_get_constraintdef(c.oid))
     FROM types t JOIN pg_constraint c ON contypid = t.oid WHERE contype = 'c'
     UNION ALL
@@ -159,6 +165,9 @@ items (phase, place, kind, object, holder, text) AS (
         format('ALTER TABLE %s ALTER %I ADD GENERATED %s AS IDENTITY (SEQUENCE NAME %s); ALTER SEQUENCE %4$s AS %s %s RESTART',
             holder, attname, CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, name, seqtypid, options)
     FROM sequences WHERE deptype = 'i'
+    UNION ALL
+    -- Under the defaults `distdb`, each node would have values of its own.
+    SELECT 4, oid, 'prepare', 'the order of ' || label, label, format('ALTER SEQUENCE %s ORDER', name) FROM sequences
 
     -- Rows are stored by their primary key, so adding it later would rewrite the table.
     UNION ALL
@@ -176,7 +185,21 @@ items (phase, place, kind, object, holder, text) AS (
     FROM relations r WHERE relkind IN ('r', 'p') AND NOT relispartition
     UNION ALL
     SELECT 2, oid, 'note', label, '', 'it becomes one table with the rows of all its partitions'
-    FROM relations WHERE relkind = 'p' AND NOT relispartition
+        || CASE WHEN partstrat = 'r' AND partdefid = 0 THEN ', and needs no new ones for rows beyond their ranges' ELSE '' END
+    FROM relations JOIN pg_partitioned_table ON partrelid = oid WHERE NOT relispartition
+    UNION ALL
+    -- Without a default partition, the lists are the only values that the key may have.
+    SELECT 7, r.oid, 'prepare', 'the list of partitions of ' || label, 'table ' || pg_partition_root(r.oid),
+        format('ALTER TABLE %s ADD CONSTRAINT %I CHECK (%s)', pg_partition_root(r.oid), left(relname, 40) || '_partition_check',
+            concat('(' || pg_get_partition_constraintdef(r.oid) || ') IS NOT TRUE OR ', bounds))
+    FROM relations r JOIN pg_partitioned_table ON partrelid = r.oid, LATERAL (
+        SELECT string_agg(pg_get_partition_constraintdef(inhrelid), ' OR ' ORDER BY inhrelid) FROM pg_inherits WHERE inhparent = r.oid
+    ) b (bounds) WHERE partstrat = 'l' AND partdefid = 0 AND bounds IS NOT NULL
+    UNION ALL
+    -- Its partitions had identities of their own, and a publication of the target needs one.
+    SELECT 8, oid, 'prepare', 'the replica identity of ' || label, label, format('ALTER TABLE %s REPLICA IDENTITY FULL', name)
+    FROM relations r WHERE relkind = 'p' AND NOT relispartition AND relreplident = 'd'
+        AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = r.oid AND indisprimary AND indimmediate)
     UNION ALL
     SELECT 3, oid, 'define', label, '', format('CREATE %sVIEW %s%s AS %s%s', CASE relkind WHEN 'm' THEN 'MATERIALIZED ' END,
         name, ' WITH (' || array_to_string(reloptions, ', ') || ')', rtrim(pg_get_viewdef(oid), ';'),
@@ -206,7 +229,8 @@ items (phase, place, kind, object, holder, text) AS (
 
     -- What a partition has of its own fails in the trial, and so is listed.
     UNION ALL
-    SELECT 7, i.oid, CASE WHEN indisvalid THEN 'define' ELSE 'note' END, 'index ' || i.oid::regclass, label,
+    SELECT 7, i.oid, CASE WHEN indisvalid THEN 'define' WHEN indisunique AND indisready THEN 'difference' ELSE 'note' END,
+        'index ' || i.oid::regclass, label,
         CASE WHEN indisvalid THEN pg_get_indexdef(i.oid) ELSE 'it is invalid or still being built, and is left out' END
     FROM relations r JOIN pg_index ON indrelid = r.oid JOIN pg_class i ON i.oid = indexrelid
     WHERE NOT i.relispartition AND i.oid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x'))
@@ -216,6 +240,17 @@ items (phase, place, kind, object, holder, text) AS (
     FROM relations r JOIN pg_constraint c ON conrelid = r.oid
     WHERE conparentid = 0 AND (coninhcount = 0 OR NOT relispartition)
         AND CASE contype WHEN 'p' THEN relispartition WHEN 'n' THEN NOT convalidated ELSE contype <> 't' END
+    UNION ALL
+    SELECT 7, r.oid, 'loss', format('the NOT NULL of column %s.%I', name, a.attname), 'table ' || pg_partition_root(r.oid),
+        'only this partition has it, and its rows become part of ' || pg_partition_root(r.oid)
+    FROM relations r JOIN pg_inherits ON inhrelid = r.oid JOIN pg_attribute a ON a.attrelid = r.oid
+    JOIN pg_attribute whole ON (whole.attrelid, whole.attname) = (inhparent, a.attname)
+    WHERE relispartition AND a.attnotnull AND NOT whole.attnotnull
+    UNION ALL
+    SELECT DISTINCT 8, c.oid, 'difference', format('constraint %I on %s', conname, name), label,
+        'its triggers are disabled in the source, but the target enforces it'
+    FROM relations r JOIN pg_constraint c ON conrelid = r.oid JOIN pg_trigger ON tgconstraint = c.oid
+    WHERE contype = 'f' AND tgenabled = 'D'
     UNION ALL
     SELECT 7, id, 'define', label, '', pg_get_statisticsobjdef(id) FROM objects WHERE type = 'statistics object'
     UNION ALL
@@ -257,14 +292,7 @@ items (phase, place, kind, object, holder, text) AS (
         SELECT tableoid, oid, relacl FROM pg_class WHERE relnamespace <> to_regnamespace('information_schema')) o (class, id, acl)
     LEFT JOIN pg_init_privs ON (classoid, objoid, objsubid) = (class, id, 0), given
     WHERE has_owners AND acl IS NOT NULL AND acl IS DISTINCT FROM initprivs AND (class, id) NOT IN (SELECT class, id FROM objects)
-    UNION ALL
-    SELECT 9, setrole, 'prepare', 'the setting ' || name, '', format('ALTER %s%s SET %I TO %s',
-        'ROLE ' || nullif(setrole, 0)::regrole || ' IN ', target, name, CASE name
-            WHEN 'search_path' THEN coalesce((
-                SELECT string_agg(quote_literal(coalesce(replace(part[1], '""', '"'), lower(part[2]))), ', ')
-                FROM regexp_matches(value, '"((?:[^"]|"")*)"|([^,\s"]+)', 'g') part), quote_literal(''))
-            ELSE quote_literal(value) END)
-    FROM settings
+        AND (id < 16384 OR EXISTS (SELECT FROM pg_depend d WHERE (d.classid, d.objid, deptype) = (class, id, 'e')))
 
     UNION ALL
     SELECT 9, objoid, 'define', 'the comment on ' || target, coalesce(holder, target),
@@ -297,6 +325,7 @@ items (phase, place, kind, object, holder, text) AS (
         FROM relations r JOIN pg_rewrite ON ev_class = r.oid WHERE rulename <> '_RETURN'
         UNION ALL SELECT 'the store of large objects' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
         UNION ALL SELECT 'the security label of ' || pg_describe_object(classoid, objoid, objsubid) FROM pg_seclabel
+        WHERE classoid <> 'pg_class'::regclass OR objoid NOT IN (TABLE excluded_relations)
         UNION ALL SELECT format('subscription %I', subname) FROM pg_subscription JOIN this_database d ON subdbid = d.oid
         UNION ALL SELECT pg_describe_object(class, id, 0) FROM (
             SELECT tableoid, oid FROM pg_operator UNION ALL SELECT tableoid, oid FROM pg_cast
@@ -308,6 +337,8 @@ items (phase, place, kind, object, holder, text) AS (
             UNION ALL SELECT tableoid, oid FROM pg_event_trigger
         ) o (class, id)
         WHERE id >= 16384 AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid) = (class, id) AND deptype IN ('e', 'i'))
+            AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, refclassid) = (class, id, 'pg_namespace'::regclass)
+                AND refobjid IN (TABLE excluded_schemas))
     ) lost
     UNION ALL
     SELECT 10, oid, 'loss', format('the inheritance of %s from %s', label, inhparent::regclass), label,

@@ -6,6 +6,7 @@ use crate::{
         pg::identifier,
         replicate::{servers::Source, values},
     },
+    sql::names::quote,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +45,11 @@ impl Table {
     pub fn column_list(&self) -> String {
         let names = Vec::from_iter(self.columns.iter().filter(|it| !it.is_generated).map(|it| identifier(&it.name)));
         if names.is_empty() { String::new() } else { format!("({})", names.join(", ")) }
+    }
+
+    /// A column's name in the target, for the user.
+    pub fn name_of(&self, column: &Column) -> String {
+        format!("{}.{}", self.target, quote(&column.name))
     }
 
     /// As a SQL array.
