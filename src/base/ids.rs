@@ -179,6 +179,10 @@ impl TableId {
 }
 
 impl StorageId {
+    /// The change journals of transactions. A key lasts only until the horizon has passed its commit.
+    #[doc(hidden)]
+    pub const JOURNAL: StorageId = StorageId(4);
+
     /// The first storage of temporary tables.
     #[doc(hidden)]
     pub const FIRST_TEMPORARY: StorageId = StorageId(1 << 31);

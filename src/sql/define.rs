@@ -43,6 +43,7 @@ pub enum Define {
         tables: Vec<TableId>,
         /// How many of them, the last ones, CASCADE has added.
         cascaded: usize,
+        cascade: bool,
         restart_identity: bool,
     },
     CreateIndex(CreateIndex),

@@ -176,6 +176,19 @@ pub fn of_table<'c>(catalog: &'c Catalog, table: &'c Table) -> impl Iterator<Ite
     all(catalog).filter(move |it| it.includes(catalog, table))
 }
 
+/// Whether any publication sends the changes of a table. Transactions then list them in their change journals.
+#[inline]
+pub fn is_published(catalog: &Catalog, table: &Table) -> bool {
+    catalog.objects.has_publications && of_table(catalog, table).next().is_some()
+}
+
+/// Whether an update that `changes` the columns at some stored positions may free a value of a unique index.
+pub fn may_free_unique(table: &Table, changes: impl Fn(usize) -> bool) -> bool {
+    table.indexes.iter().filter(|index| index.unique).any(|index| {
+        index.stored_sql().next().is_some() || index.columns.iter().any(|part| changes(usize::from(part.column.0)))
+    })
+}
+
 /// Whether any publication sends the column at a stored position.
 pub fn sends_column(catalog: &Catalog, table: &Table, position: usize) -> bool {
     of_table(catalog, table).any(|it| it.columns(table).contains(&position))

@@ -11,17 +11,21 @@
 //! | `intake.rs` | ends a round earlier if the disk has no room to sort it |
 //! | `reader.rs` | turns rounds into events |
 //! | `transaction.rs` | decides which versions of a commit are changes, and what a new storage means |
-//! | `published.rs` | applies actions and row filters, and orders a transaction's changes |
-//! | `unique.rs` | tells whether an update frees a unique value |
+//! | `replay.rs` | joins a commit's change journal with its versions, which gives the changes of its statements |
+//! | `lineage.rs` | follows a table through the storages that it has had in one transaction |
+//! | `published.rs` | applies actions and row filters, and orders the changes that no journal lists |
+//! | `unique.rs` | tells whether such an update frees a unique value |
 //! | `rewrite.rs` | compares the rows before and after a table was rewritten |
 //! | `record.rs` | the sorted form of a change |
 //!
 //! It knows no slots: the caller keeps the horizon at or before the position.
 
 pub(super) mod intake;
+mod lineage;
 mod published;
 mod reader;
 mod record;
+mod replay;
 mod rewrite;
 mod round;
 mod source;
@@ -50,7 +54,8 @@ use std::{rc::Rc, sync::Arc};
 #[derive(Clone, Debug)]
 pub enum Scope {
     /// [`Event::Row`] and [`Event::Truncate`] for what these publications have at the time of each commit.
-    Publications { database: DatabaseId, names: Vec<String> },
+    /// With `has_messages`, also the database's [`Event::Message`]s.
+    Publications { database: DatabaseId, names: Vec<String>, has_messages: bool },
     /// [`Event::Stored`] for the catalog, sequence counters, clock samples, and the rows and index entries of all Raft tables.
     /// A storage that was filled while hidden comes whole in the transaction that gives it to a table.
     Everything,
@@ -61,8 +66,16 @@ impl Scope {
         matches!(self, Scope::Everything)
     }
 
+    fn has_messages(&self) -> bool {
+        matches!(self, Scope::Publications { has_messages: true, .. })
+    }
+
+    fn sends_truncates(&self, catalog: &Catalog, table: &Table) -> bool {
+        self.publications(catalog).iter().any(|it| it.actions.truncate && it.includes(catalog, table))
+    }
+
     fn publications<'c>(&self, catalog: &'c Catalog) -> Vec<&'c Arc<Publication>> {
-        let Scope::Publications { database, names } = self else { return Vec::new() };
+        let Scope::Publications { database, names, .. } = self else { return Vec::new() };
         names.iter().filter_map(|name| publication::named(catalog, *database, name)).collect()
     }
 
@@ -82,7 +95,18 @@ pub enum Event {
         timestamp: Timestamp,
         catalog: Arc<Catalog>,
     },
-    Truncate(Vec<Arc<Table>>),
+    Truncate {
+        tables: Vec<Arc<Table>>,
+        cascade: bool,
+        restart_identity: bool,
+    },
+    /// One that is not transactional stands between transactions, and its LSN is a position like that of a commit.
+    Message {
+        is_transactional: bool,
+        lsn: Timestamp,
+        prefix: String,
+        content: Vec<u8>,
+    },
     /// An insert has no old row, and a delete no new one. Values are by stored position, with NULL for dropped columns.
     Row {
         table: Arc<Table>,

@@ -1,6 +1,7 @@
 //! What publications send of a table's changes, and in which order.
 //!
-//! The versions of a commit do not tell the order of its statements. The [`Phase`]s give one in which no unique value is held twice.
+//! The changes that a journal lists keep their order. The others come first: they are net changes, as of a rewrite or of a commit without a
+//! journal. Their [`Phase`]s give an order in which no unique value is held twice.
 
 use super::{Event, Scope, record::Change, source::Source, unique::UniqueKey};
 use crate::{
@@ -69,6 +70,12 @@ enum Phase {
     /// Updates that free a unique value, if the publications do not allow a delete and an insert in their place.
     Releases,
     Others,
+    Listed,
+}
+
+/// The sort key of a journal's entry. With the key of a row, that of a change which follows the entry.
+pub fn place_of(number: u64, key: &[u8]) -> Vec<u8> {
+    [&[Phase::Listed as u8][..], &number.to_be_bytes(), key].concat()
 }
 
 /// How a change is sent.
@@ -151,12 +158,20 @@ impl PublishedTable {
         Ok(!self.decoder.differ(&self.decoder.decode(old)?, &self.decoder.decode(new)?, &all))
     }
 
-    /// Adds what is sent of a change. `key` orders it among those of its table and phase.
-    pub async fn add(&self, key: &[u8], change: Change<'_>, changes: &mut Sorter) -> Result<()> {
-        let verdict = match self.evaluates {
-            true => boxed(self.env.run_preemptible(|| self.verdict(change))).await?,
-            false => self.verdict(change)?,
+    /// Adds what is sent of a change whose place is known.
+    pub async fn add_at(&self, place: Vec<u8>, change: Change<'_>, changes: &mut Sorter) -> Result<()> {
+        let sent = match self.decide(change, &[]).await? {
+            Verdict::Skip => return Ok(()),
+            Verdict::Delete => Change { new: None, ..change },
+            Verdict::Insert => Change { old: None, ..change },
+            Verdict::DeleteAndInsert | Verdict::Update(_) => change,
         };
+        changes.push(place, sent.encode(self.table.id.0)).await
+    }
+
+    /// Adds what is sent of a net change. `key` orders it among those of its table and phase.
+    pub async fn add(&self, key: &[u8], change: Change<'_>, changes: &mut Sorter) -> Result<()> {
+        let verdict = self.decide(change, &self.unique_keys).await?;
         let (delete, insert) =
             ((Phase::Deletes, Change { new: None, ..change }), (Phase::Others, Change { old: None, ..change }));
         let parts = match verdict {
@@ -175,20 +190,28 @@ impl PublishedTable {
         Ok(())
     }
 
-    fn verdict(&self, change: Change<'_>) -> Result<Verdict> {
+    /// An update must not free a value of the `unique` keys.
+    async fn decide(&self, change: Change<'_>, unique: &[UniqueKey]) -> Result<Verdict> {
+        match self.evaluates {
+            true => boxed(self.env.run_preemptible(|| self.verdict(change, unique))).await,
+            false => self.verdict(change, unique),
+        }
+    }
+
+    fn verdict(&self, change: Change<'_>, unique: &[UniqueKey]) -> Result<Verdict> {
         let passes = |filter: &Filter, row: &[u8]| -> Result<bool> {
             Ok(filter.0.is_empty() || filter.passes(&self.decoder.decode(row)?)?)
         };
         Ok(match (change.old, change.new) {
             (None, Some(new)) if self.actions.insert && passes(&self.inserts, new)? => Verdict::Insert,
             (Some(old), None) if self.actions.delete && passes(&self.deletes, old)? => Verdict::Delete,
-            (Some(old), Some(new)) if self.actions.update => self.verdict_of_update(old, new)?,
+            (Some(old), Some(new)) if self.actions.update => self.verdict_of_update(old, new, unique)?,
             _ => Verdict::Skip,
         })
     }
 
-    fn verdict_of_update(&self, old: &[u8], new: &[u8]) -> Result<Verdict> {
-        if self.updates.0.is_empty() && self.unique_keys.is_empty() {
+    fn verdict_of_update(&self, old: &[u8], new: &[u8], unique: &[UniqueKey]) -> Result<Verdict> {
+        if self.updates.0.is_empty() && unique.is_empty() {
             return Ok(Verdict::Update(Phase::Others));
         }
         let (old, new) = (self.decoder.decode(old)?, self.decoder.decode(new)?);
@@ -196,9 +219,7 @@ impl PublishedTable {
             (false, false) => Verdict::Skip,
             (false, true) => Verdict::Insert,
             (true, false) => Verdict::Delete,
-            _ if !self.unique_keys.iter().any(|key| key.is_freed(&self.decoder, &old, &new)) => {
-                Verdict::Update(Phase::Others)
-            }
+            _ if !unique.iter().any(|key| key.is_freed(&self.decoder, &old, &new)) => Verdict::Update(Phase::Others),
             _ if self.actions.delete && self.actions.insert => Verdict::DeleteAndInsert,
             _ => Verdict::Update(Phase::Releases),
         })
@@ -221,7 +242,7 @@ impl PublishedTables {
 
     /// `None` if no publication of the stream has the table.
     pub async fn get(&mut self, id: TableId) -> Result<Option<&PublishedTable>> {
-        let Scope::Publications { database, names } = &self.scope else { return Ok(None) };
+        let Scope::Publications { database, names, .. } = &self.scope else { return Ok(None) };
         let prepare = || {
             let Some(table) = self.catalog.table(id) else { return Ok(None) };
             let published = publication::published(&self.catalog, *database, names, table)?;

@@ -11,7 +11,8 @@ use super::{
 use crate::{
     base::{boxed::boxed, ids::TableId, time::Timestamp},
     catalog::Catalog,
-    error::Result,
+    coordinator::state::transaction::journal::entry::{Entry, Message, Truncate},
+    error::{Error, Result},
 };
 use std::{rc::Rc, sync::Arc};
 
@@ -40,9 +41,10 @@ impl Reader {
     pub async fn next(&mut self) -> Result<Event> {
         let Some(transaction) = &mut self.sending else { return boxed(self.begin()).await };
         if !transaction.truncated.is_empty() {
-            return Ok(Event::Truncate(std::mem::take(&mut transaction.truncated)));
+            let tables = std::mem::take(&mut transaction.truncated);
+            return Ok(Event::Truncate { tables, cascade: false, restart_identity: false });
         }
-        let Some((key, record)) = transaction.changes.next_with(&[]).await? else {
+        let Some((key, record)) = transaction.next_change().await? else {
             let commit = Event::Commit(transaction.at);
             self.sending = None;
             return Ok(commit);
@@ -50,11 +52,25 @@ impl Reader {
         let (table, change) = Change::decode(&record)?;
         match self.tables.get(TableId(table)).await? {
             Some(table) => table.event(change),
-            None => Ok(Event::Stored { key, value: change.new.map(<[u8]>::to_vec) }),
+            None if self.scope.is_everything() => Ok(Event::Stored { key, value: change.new.map(<[u8]>::to_vec) }),
+            None => self.event_of(Entry::decode(change.new.unwrap_or_default())?),
         }
     }
 
-    /// Begins the next transaction that has changes, or reports that the stream has caught up.
+    fn event_of(&self, entry: Entry<'_>) -> Result<Event> {
+        match entry {
+            Entry::Truncate(Truncate { cascade, restart_identity, tables }) => {
+                let tables = tables.iter().filter_map(|it| self.catalog.table(it.table).cloned()).collect();
+                Ok(Event::Truncate { tables, cascade, restart_identity })
+            }
+            Entry::Message(Message { is_transactional, lsn, prefix, content }) => {
+                Ok(Event::Message { is_transactional, lsn, prefix: prefix.into(), content: content.into() })
+            }
+            Entry::Row(_) => Err(Error::internal("a sorted change has no table")),
+        }
+    }
+
+    /// Begins the next transaction that has changes, gives a message between transactions, or reports that the stream has caught up.
     async fn begin(&mut self) -> Result<Event> {
         loop {
             if self.round.is_none() {
@@ -86,7 +102,13 @@ impl Reader {
             }
             let commit = Commit { source: &self.source, scope: &self.scope, at, before: &before, after: &after };
             let transaction = commit.read(versions, &mut self.tables, changes).await?;
-            if !transaction.truncated.is_empty() || transaction.changes.peek().is_some() {
+            if let Some((_, record)) = transaction.first.as_ref().filter(|_| self.scope.has_messages())
+                && let (0, Change { new: Some(entry), .. }) = Change::decode(record)?
+                && let Entry::Message(message @ Message { is_transactional: false, .. }) = Entry::decode(entry)?
+            {
+                return self.event_of(Entry::Message(Message { lsn: at, ..message })).map(Some);
+            }
+            if !transaction.truncated.is_empty() || transaction.first.is_some() {
                 self.sending = Some(transaction);
                 return Ok(Some(Event::Begin { timestamp: at, catalog: after }));
             }

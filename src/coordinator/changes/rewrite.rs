@@ -6,7 +6,7 @@
 use super::{
     published::{PublishedTable, RowDecoder},
     record::Change,
-    source::PastRows,
+    source::{PastRows, Rows},
     transaction::Commit,
 };
 use crate::{
@@ -74,15 +74,14 @@ impl<'a> Rewrite<'a> {
     }
 
     /// Adds the changes that turn the old rows into the new ones.
-    pub async fn compare(&self, commit: &Commit<'_>, changes: &mut Sorter) -> Result<()> {
+    pub async fn compare(&self, commit: &Commit<'_>, mut new: Rows<'_>, changes: &mut Sorter) -> Result<()> {
         let mut sorter = commit.source.sorter();
         let mut rows = PastRows::new(commit.before, self.old, IndexId::PRIMARY, Timestamp(commit.at.0 - 1))?;
         while let Some((_, row)) = rows.next(commit.source).await? {
             let row = self.converted(&row)?;
             sorter.push(self.sort_key(&row, OLD)?, row).await?;
         }
-        let mut rows = PastRows::new(commit.after, &self.new.table, IndexId::PRIMARY, commit.at)?;
-        while let Some((_, row)) = rows.next(commit.source).await? {
+        while let Some((_, row)) = new.next(commit.source).await? {
             sorter.push(self.sort_key(&row, NEW)?, row).await?;
         }
         let mut sorted = sorter.finish().await?;

@@ -15,12 +15,14 @@ use crate::{
         time::Timestamp,
     },
     catalog::{self, Catalog, SYSTEM_PREFIX, Table, sequence_blocks::Counter},
+    coordinator::state::transaction::journal,
     error::Result,
     fragment::scratch::{Sorted, Sorter},
     kv::{
         history,
         versions::{VersionQuery, VersionScan, VersionSource},
     },
+    txn::Broken,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -78,7 +80,8 @@ impl Places {
     }
 }
 
-/// Versions in the order of their commits. In each commit the catalog's rows come first, since they have the least keys.
+/// Versions in the order of their commits. In each commit the catalog's rows come first, since they have the least keys, and then the
+/// chunks of its change journal.
 pub struct Versions(Sorted);
 
 impl Versions {
@@ -91,6 +94,16 @@ impl Versions {
         let Some((mut key, change)) = self.0.next_with(&commit.0.to_be_bytes()).await? else { return Ok(None) };
         key.drain(..TIMESTAMP_BYTES);
         Ok(Some((key, change)))
+    }
+
+    /// Whether the next version is a chunk of this commit's journal.
+    pub fn has_journal(&self, commit: Timestamp) -> bool {
+        self.0.peek().is_some_and(|key| key.starts_with(&journal_of(commit)))
+    }
+
+    /// The [`Change`] that has stored the next such chunk.
+    pub async fn next_journal_chunk(&mut self, commit: Timestamp) -> Result<Option<Vec<u8>>> {
+        Ok(self.0.next_with(&journal_of(commit)).await?.map(|(_, change)| change))
     }
 
     pub async fn catalog_rows_of(&mut self, commit: Timestamp) -> Result<CatalogRows> {
@@ -115,6 +128,10 @@ pub fn changed_catalog(before: &Arc<Catalog>, rows: CatalogRows) -> Result<Arc<C
 
 fn sort_key(commit: Timestamp, key: &[u8]) -> Vec<u8> {
     [&commit.0.to_be_bytes()[..], key].concat()
+}
+
+fn journal_of(commit: Timestamp) -> Vec<u8> {
+    sort_key(commit, &StorageId::JOURNAL.0.to_be_bytes())
 }
 
 /// The commits after `since`, up to and including `until`.
@@ -167,10 +184,11 @@ impl Round<'_> {
         }
         drop(of_system);
 
-        let tablets = Vec::from_iter(places.tablets.iter().copied());
-        for storages in Vec::from_iter(places.storages.iter().copied()).chunks(SOURCES_MAX) {
-            let sources = storages.iter().map(|storage| self.source_of(*storage)).collect();
-            if let Some(earlier) = self.scan(&tablets, sources, &mut sorter, &mut intake).await? {
+        let journals = self.journals();
+        let tablets = Vec::from_iter(&places.tablets | &BTreeSet::from_iter(journals.is_some().then_some(system)));
+        let sources = Vec::from_iter(journals.into_iter().chain(places.storages.iter().map(|it| self.source_of(*it))));
+        for sources in sources.chunks(SOURCES_MAX) {
+            if let Some(earlier) = self.scan(&tablets, sources.to_vec(), &mut sorter, &mut intake).await? {
                 return Ok(Err(earlier));
             }
         }
@@ -178,6 +196,12 @@ impl Round<'_> {
             *places = Places::of(self.scope, &catalog);
         }
         Ok(Ok(Versions(sorter.finish().await?)))
+    }
+
+    fn journals(&self) -> Option<VersionSource> {
+        let Scope::Publications { database, .. } = self.scope else { return None };
+        let is_read = !self.source.shard.transactions().is_broken(Broken::StreamsNetChanges);
+        is_read.then(|| VersionSource { prefix: journal::entry::prefix(*database), with_previous: false })
     }
 
     fn source_of(&self, storage: StorageId) -> VersionSource {

@@ -8,9 +8,9 @@ use crate::{
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{self, Catalog, Table},
+    catalog::{self, Catalog, Keyspace, Table},
     error::{Effect, Error, Result},
-    fragment::scratch::Sorter,
+    fragment::scratch::{Sorted, Sorter},
     kv::versions::{CommittedVersion, VersionScan},
     rpc::{calls::ScanVersions, past_catalog},
     shard::Shard,
@@ -116,7 +116,8 @@ pub fn index_prefix(storage: StorageId, index: IndexId) -> Vec<u8> {
 
 /// Reads the rows of a table, or the entries of an index, as they were at a past timestamp, in no particular order.
 pub struct PastRows<'a> {
-    catalog: &'a Catalog,
+    table: &'a Table,
+    keyspace: &'a Keyspace,
     at: Timestamp,
     prefix: Vec<u8>,
     /// Each with its positions and the key to go on from.
@@ -125,15 +126,15 @@ pub struct PastRows<'a> {
 }
 
 impl<'a> PastRows<'a> {
-    /// `catalog` is that of the timestamp.
-    pub fn new(catalog: &'a Catalog, table: &Table, index: IndexId, at: Timestamp) -> Result<PastRows<'a>> {
+    /// `catalog` is that of the timestamp. It need not have the table's storage.
+    pub fn new(catalog: &'a Catalog, table: &'a Table, index: IndexId, at: Timestamp) -> Result<PastRows<'a>> {
         let keyspace = catalog.keyspace(table.keyspace_of(index));
         let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
         let prefix = index_prefix(table.storage, index);
         let tablets = keyspace.tablets().map(|(tablet, positions)| {
             (tablet, Span { keyspace: keyspace.id, positions: positions.clone() }, prefix.clone())
         });
-        Ok(PastRows { catalog, at, tablets: tablets.collect(), prefix, page: Vec::new() })
+        Ok(PastRows { table, keyspace, at, tablets: tablets.collect(), prefix, page: Vec::new() })
     }
 
     /// The next user key and its value.
@@ -157,8 +158,26 @@ impl<'a> PastRows<'a> {
             }
             self.page = page.into_iter().rev().map(|(row, _)| row).collect();
             // A tablet also has rows that were moving to it, or had moved away.
-            self.page.retain(|(key, _)| self.catalog.tablet_of_key(key) == owner);
+            self.page.retain(|(key, _)| self.keyspace.tablet_of_key(self.table, key) == owner);
         }
         Ok(self.page.pop())
+    }
+}
+
+/// The rows with which a transaction has filled a storage.
+pub enum Rows<'a> {
+    /// They are still as they were.
+    Stored(PastRows<'a>),
+    /// They are the next ones of these, by their keys.
+    Sorted(&'a mut Sorted, StorageId),
+}
+
+impl Rows<'_> {
+    /// The next user key and its row.
+    pub async fn next(&mut self, source: &Source) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        match self {
+            Rows::Stored(rows) => rows.next(source).await,
+            Rows::Sorted(rows, storage) => rows.next_with(&storage.0.to_be_bytes()).await,
+        }
     }
 }

@@ -1,15 +1,17 @@
 //! Decides what one commit has changed.
 //!
 //! A version counts if its storage belonged to the same table before and after the commit, and its tablet owned the key. A storage
-//! that the commit gives to a table is read whole instead, since earlier transactions may have filled it.
+//! that the commit gives to a table is read whole instead, since earlier transactions may have filled it. That gives the net
+//! change of each key, which is all that a commit without a change journal tells. `replay.rs` reads the others.
 
 use super::{
     Scope,
     published::{PublishedTable, PublishedTables},
     record::Change,
+    replay::Replay,
     rewrite::Rewrite,
     round::Versions,
-    source::{PastRows, Source},
+    source::{PastRows, Rows, Source},
 };
 use crate::{
     base::{
@@ -29,8 +31,25 @@ use std::sync::Arc;
 pub struct Transaction {
     pub at: Timestamp,
     pub truncated: Vec<Arc<Table>>,
-    /// Each [`Change`] has its table as origin, or 0 if it is sent as stored.
-    pub changes: Sorted,
+    /// Each [`Change`] has its table as origin, or 0 if it is sent as stored or is a journal's entry.
+    changes: Sorted,
+    /// The first of them, until it is sent.
+    pub first: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Transaction {
+    async fn new(at: Timestamp, truncated: Vec<Arc<Table>>, changes: Sorter) -> Result<Transaction> {
+        let mut changes = changes.finish().await?;
+        Ok(Transaction { at, truncated, first: changes.next_with(&[]).await?, changes })
+    }
+
+    /// The next change behind its sort key.
+    pub async fn next_change(&mut self) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        match self.first.take() {
+            None => self.changes.next_with(&[]).await,
+            first => Ok(first),
+        }
+    }
 }
 
 /// A commit with the catalogs around it.
@@ -50,11 +69,16 @@ impl Commit<'_> {
         tables: &mut PublishedTables,
         mut changes: Sorter,
     ) -> Result<Transaction> {
+        if versions.has_journal(self.at) {
+            let truncated = boxed(Replay::new(self, &mut changes).run(versions, tables)).await?;
+            return Transaction::new(self.at, truncated, changes).await;
+        }
         while let Some((key, record)) = versions.next_of(self.at).await? {
             let (tablet, change) = Change::decode(&record)?;
             let (storage, ..) = key::split(&key).ok_or_else(|| Error::corrupt("a stored key has no prefix"))?;
             let table = self.after.table_of_storage(storage);
-            let table = table.filter(|table| !self.has_new_storage(table) && self.owns(TabletId(tablet), &key));
+            let table =
+                table.filter(|table| !self.has_new_storage(table) && self.owns(self.after, TabletId(tablet), &key));
             if self.scope.is_everything() {
                 if storage == SYSTEM_STORAGE || table.is_some_and(|table| self.scope.includes(self.after, table)) {
                     changes.push(key, change.encode(0)).await?;
@@ -70,16 +94,16 @@ impl Commit<'_> {
             true => Vec::new(),
             false => boxed(self.read_new_storages(tables, &mut changes)).await?,
         };
-        Ok(Transaction { at: self.at, truncated, changes: changes.finish().await? })
+        Transaction::new(self.at, truncated, changes).await
     }
 
     /// False for the copies and sweeps of moves, and for the entries of dropped indexes.
-    fn owns(&self, tablet: TabletId, key: &[u8]) -> bool {
-        self.after.tablet_of_key(key) == Some(tablet)
+    pub fn owns(&self, catalog: &Catalog, tablet: TabletId, key: &[u8]) -> bool {
+        catalog.tablet_of_key(key) == Some(tablet)
             || self.source.shard.transactions().is_broken(Broken::StreamsStrayVersions)
     }
 
-    fn has_new_storage(&self, table: &Table) -> bool {
+    pub fn has_new_storage(&self, table: &Table) -> bool {
         !Arc::ptr_eq(self.before, self.after)
             && self
                 .before
@@ -87,14 +111,22 @@ impl Commit<'_> {
                 .is_none_or(|old| old.storage != table.storage || self.before.schema(old.schema).is_none())
     }
 
+    /// Those of the stream, as they are after the commit.
+    pub fn tables_with_new_storages(&self) -> impl Iterator<Item = &Arc<Table>> {
+        let is_changed = !Arc::ptr_eq(self.before, self.after);
+        let changed = is_changed.then(|| self.after.tables_changed_since(self.before)).into_iter().flatten();
+        let tables = changed.filter_map(|id| self.after.table(id));
+        tables.filter(|table| self.has_new_storage(table) && self.scope.includes(self.after, table))
+    }
+
     /// Returns the tables that the reader has to truncate.
     async fn read_new_storages(&self, tables: &mut PublishedTables, changes: &mut Sorter) -> Result<Vec<Arc<Table>>> {
         let mut truncated = Vec::new();
-        let changed = self.after.tables_changed_since(self.before).into_iter().filter_map(|id| self.after.table(id));
-        for table in changed.filter(|table| self.has_new_storage(table) && self.scope.includes(self.after, table)) {
+        for table in self.tables_with_new_storages() {
             match tables.get(table.id).await? {
                 Some(published) => {
-                    truncated.extend(self.read_published(published, changes).await?.then(|| table.clone()))
+                    let rows = Rows::Stored(PastRows::new(self.after, table, IndexId::PRIMARY, self.at)?);
+                    truncated.extend(self.read_filled(published, (table, rows), changes).await?.then(|| table.clone()))
                 }
                 None => self.read_stored(table, changes).await?,
             }
@@ -112,9 +144,13 @@ impl Commit<'_> {
         Ok(())
     }
 
-    /// Returns whether a truncate must precede the changes.
-    async fn read_published(&self, published: &PublishedTable, changes: &mut Sorter) -> Result<bool> {
-        let table = &published.table;
+    /// Adds the changes that lead to the rows of a table's new storage. Returns whether a truncate must precede them.
+    pub async fn read_filled(
+        &self,
+        published: &PublishedTable,
+        (table, mut rows): (&Table, Rows<'_>),
+        changes: &mut Sorter,
+    ) -> Result<bool> {
         // A change of replication or partitioning has copied the rows as they were.
         if self.before.table_of_storage(table.storage).is_some_and(|hidden| hidden.replaces.is_some()) {
             return Ok(false);
@@ -123,10 +159,9 @@ impl Commit<'_> {
         if let Some(old) = old.filter(|old| old.truncations == table.truncations) {
             let rewrite = Rewrite::new(old, published)?;
             if rewrite.keeps_identity || !published.actions.truncate {
-                return rewrite.compare(self, changes).await.map(|()| false);
+                return rewrite.compare(self, rows, changes).await.map(|()| false);
             }
         }
-        let mut rows = PastRows::new(self.after, table, IndexId::PRIMARY, self.at)?;
         while let Some((key, row)) = rows.next(self.source).await? {
             published.add(&key, Change::insert(&row), changes).await?;
         }

@@ -12,7 +12,8 @@ use crate::{
         ids::{IndexId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Object, Relation, Table, TableKind, View},
+    catalog::{Object, Relation, Table, TableKind, View, publication},
+    coordinator::dml::journaling::record_insert,
     coordinator::execution::{
         Execution,
         nested::{self, Cursor, row_of},
@@ -151,14 +152,15 @@ async fn load(execution: &mut Execution<'_>, table: &Table, mut rows: Cursor) ->
     loader.is_interleaved = rows.statement.needs.iter().any(|need| matches!(need, Need::Routine { .. }));
     let loading = async {
         let layout = layout(&catalog, table)?;
-        let mut count = 0;
+        let (is_published, mut count) = (publication::is_published(&catalog, table), 0);
         while let Some(batch) = rows.next(execution).await? {
             for row in 0..batch.rows {
                 let row_id = execution.connection.core.row_id(table);
-                layout
-                    .insert(&row_of(&batch, row), row_id)?
-                    .iter()
-                    .try_for_each(|write| loader.push_write(write, 0))?;
+                let writes = layout.insert(&row_of(&batch, row), row_id)?;
+                writes.iter().try_for_each(|write| loader.push_write(write, 0))?;
+                if is_published {
+                    boxed(record_insert(execution.connection, &writes)).await?;
+                }
                 if loader.is_full() {
                     send_packs(execution, &mut loader).await?;
                 }

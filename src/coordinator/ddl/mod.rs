@@ -96,8 +96,8 @@ async fn attempt(
             create_table(execution, create).await?;
             temporary::note_created(execution, create, &before);
         }
-        Define::Truncate { tables, cascaded, restart_identity } => {
-            truncate(execution, tables, *cascaded, *restart_identity).await?
+        Define::Truncate { tables, cascaded, cascade, restart_identity } => {
+            truncate(execution, (tables, *cascaded), *cascade, *restart_identity).await?
         }
         Define::Reindex(reindex) => index::reindex(execution, reindex).await?,
         Define::AlterIndex { table, name, set, reset } => {

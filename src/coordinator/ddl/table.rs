@@ -9,8 +9,15 @@ use super::{
 };
 use crate::{
     base::{boxed::boxed, features::Feature, ids::TableId, limits, sqlstate::SqlState},
-    catalog::{Catalog, Engine, Partitioning, Replication, SQL_KEYSPACE, Table},
-    coordinator::{dml, execution::Execution},
+    catalog::{Catalog, Engine, Partitioning, Replication, SQL_KEYSPACE, Table, publication::is_published},
+    coordinator::{
+        dml,
+        execution::Execution,
+        state::transaction::journal::{
+            self,
+            entry::{Emptied, Entry, Truncate},
+        },
+    },
     error::{Error, Result},
     sql::{
         define::CreateTable,
@@ -132,8 +139,8 @@ async fn descriptor(execution: &mut Execution<'_>, create: &CreateTable) -> Resu
 /// Gives tables new, empty storages. The last `cascaded` of them were not named by the statement.
 pub async fn truncate(
     execution: &mut Execution<'_>,
-    tables: &[TableId],
-    cascaded: usize,
+    (tables, cascaded): (&[TableId], usize),
+    cascade: bool,
     restart_identity: bool,
 ) -> Result<()> {
     for (place, &id) in tables.iter().enumerate() {
@@ -150,8 +157,12 @@ pub async fn truncate(
     for &id in tables {
         boxed(dml::fire_truncate_triggers(execution, id, true)).await?;
     }
+    let mut published = Vec::new();
     for &id in tables {
-        let storage = new_storage(execution, id).await?;
+        let (old, storage) = (current_table(execution, id)?, new_storage(execution, id).await?);
+        if is_published(&execution.connection.catalog(), &old) {
+            published.push(Emptied { table: id, old: old.storage, new: storage });
+        }
         let is_counted = execution.connection.core.shard.router().is_enabled(Feature::ChangeStreams);
         change_table(execution, id, |table| {
             (table.storage, table.truncations) = (storage, table.truncations.wrapping_add(is_counted.into()));
@@ -159,6 +170,10 @@ pub async fn truncate(
         if restart_identity {
             sequence::restart_owned(execution, id)?;
         }
+    }
+    if !published.is_empty() {
+        let entry = Entry::Truncate(Truncate { cascade, restart_identity, tables: published });
+        boxed(journal::record(execution.connection, &entry)).await?;
     }
     for &id in tables {
         boxed(dml::fire_truncate_triggers(execution, id, false)).await?;

@@ -14,7 +14,7 @@
 //! - A change by a prefix of the key also reads rows that it does not lock. So it joins only under READ COMMITTED, and only if all
 //!   earlier statements are on its tablet, where it reads the latest rows after them.
 
-use super::{by_prefix, one_row::writes_of};
+use super::{by_prefix, journaling, one_row::writes_of};
 use crate::{
     base::{boxed::boxed, features::Feature, ids::TabletId, join::join_all, value::Value},
     catalog::Table,
@@ -27,7 +27,10 @@ use crate::{
                 clock::{catch_up_late, reads_latest},
             },
         },
-        state::connection::Connection,
+        state::{
+            connection::Connection,
+            transaction::journal::{entry::RowEntry, record_row},
+        },
     },
     error::Result,
     kv::{Level, followers::has_followers, reads, vouched},
@@ -82,6 +85,8 @@ struct Member<'a> {
     /// The values of RETURNING of an INSERT, which the coordinator computes.
     returned: Vec<Value>,
     result: Option<BatchResult>,
+    /// Present if it changes a published table.
+    published: Option<&'a Program>,
 }
 
 /// The statements of a batch, in their order.
@@ -172,6 +177,9 @@ pub async fn run_batch<'a>(
     if !tablets.is_empty() && !core.shard.transactions().is_broken(Broken::KeepsBatchAfterConflict) {
         boxed(undo(execution, view.statement + done as u32, tablets)).await?;
     }
+    if members.list.iter().any(|member| member.published.is_some()) {
+        boxed(members.record(execution.connection)).await?;
+    }
     Ok(BatchOutcome { results: members.keep(execution), planned: if only_reads { done } else { declined.planned } })
 }
 
@@ -201,7 +209,16 @@ impl<'a> Members<'a> {
 
     fn push(&mut self, kind: Kind, table: &'a Table, (tablet, key): (TabletId, Vec<u8>), action: Option<BatchAction>) {
         self.has_locks |= action.is_some();
-        self.list.push(Member { kind, table, tablet, key, action, returned: Vec::new(), result: None });
+        self.list.push(Member {
+            kind,
+            table,
+            tablet,
+            key,
+            action,
+            returned: Vec::new(),
+            result: None,
+            published: None,
+        });
     }
 
     /// `None` if the batch has to end before the statement.
@@ -215,7 +232,10 @@ impl<'a> Members<'a> {
             return None;
         }
         match program {
-            Program::Insert(program) => self.add_insert(execution, program, context),
+            Program::Insert(insert) => {
+                self.add_insert(execution, insert, context)?;
+                self.list.last_mut().map(|member| member.published = insert.is_published.then_some(program))
+            }
             Program::Read(program) if is_read => {
                 let row = program.plain_key()?.locate(Arguments::of(&context.parameters), keyspace)?;
                 self.add_read(execution.connection, table, row)
@@ -233,11 +253,17 @@ impl<'a> Members<'a> {
             other => {
                 let program = change_of(other)?;
                 let (tablet, key, arguments) = program.bind(context, keyspace)?;
+                let is_written = || self.list.iter().any(|member| member.published.is_some() && member.key == key);
+                if journaling::needs_pipeline(execution.connection, program, &key)
+                    || program.is_published && is_written()
+                {
+                    return None;
+                }
                 // A lock that runs by itself uses another program, so no other node would ever learn this one.
                 let name = if matches!(other, Program::Read(_)) { ChangeRef::Whole } else { ChangeRef::Shared };
                 let step = RowStep { change: name(program.change.clone()), key: key.clone(), arguments };
                 self.push(Kind::Change, table, (tablet, key), Some(BatchAction::Change(step)));
-                Some(())
+                self.list.last_mut().map(|member| member.published = program.is_published.then_some(other))
             }
         }
     }
@@ -336,6 +362,18 @@ impl<'a> Members<'a> {
             own.zip(outcome.results).for_each(|(member, result)| member.result = Some(result));
         }
         settled
+    }
+
+    /// Lists the changes of published tables in the change journal.
+    async fn record(&self, connection: &mut Connection) -> Result<()> {
+        for Member { key, published, .. } in &self.list {
+            match published {
+                Some(Program::Change(program)) => journaling::record_by_key(connection, program, key).await?,
+                Some(_) => record_row(connection, RowEntry::insert(key), false).await?,
+                None => {}
+            }
+        }
+        Ok(())
     }
 
     /// Records in the transaction what the members have done, and gives their results.

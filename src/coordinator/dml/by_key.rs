@@ -3,7 +3,7 @@
 //! A statement that is a transaction of its own commits in that call and takes no lock. If another transaction is in its way, or the
 //! tablet has no leader, it opens a transaction and waits there, where it can be cancelled.
 
-use super::one_row::commits_alone;
+use super::{journaling, one_row::commits_alone};
 use crate::{
     base::{boxed::boxed, features::Feature, ids::TabletId, write::Write},
     catalog::{Table, index_keyspace::only_tablet},
@@ -51,10 +51,14 @@ pub async fn run_by_key(
     let is_possible = is_committed && execution.connection.core.shard.router().is_enabled(Feature::RowPrograms);
     let Some(keyspace) = catalog.keyspace(table.keyspace).filter(|_| is_possible) else { return Ok(Applied::GaveUp) };
     let Some((tablet, key, arguments)) = program.bind(context, keyspace) else { return Ok(Applied::GaveUp) };
+    if journaling::needs_pipeline(execution.connection, program, &key) {
+        return Ok(Applied::GaveUp);
+    }
     let step = RowStep { change: ChangeRef::Shared(program.change.clone()), key, arguments };
     let mut run = Run { statement, program, context, tablet, step };
-    let mut may_commit =
-        commits_alone(execution) && (!program.change.may_spread || only_tablet(catalog, keyspace, table).is_some());
+    let mut may_commit = commits_alone(execution)
+        && !program.frees_published_value
+        && (!program.change.may_spread || only_tablet(catalog, keyspace, table).is_some());
     let applied = loop {
         let attempt = match may_commit {
             true => run.commit(execution).await,
@@ -119,6 +123,9 @@ impl Run<'_> {
             // The tablet has released the row's lock.
             Applied::Unchanged => transaction.reads_mut().add(self.tablet, self.read()),
             Applied::GaveUp => {}
+        }
+        if self.program.is_published && matches!(applied, Applied::Changed(_)) {
+            boxed(journaling::record_by_key(execution.connection, self.program, &self.step.key)).await?;
         }
         if !remote.is_empty() {
             boxed(write_entries(execution, &self.program.change.table, remote)).await?;

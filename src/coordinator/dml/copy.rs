@@ -22,7 +22,7 @@ use crate::{
         value::Value,
         write::check_row_bytes,
     },
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Table, publication::is_published},
     coordinator::{
         execution::{
             Execution,
@@ -203,6 +203,7 @@ async fn start_copy_in(
     let asked =
         bind(execution, |bind| asked.map(|&at| Ok((at, column_defaults(table, &[at], bind)?))).collect()).await?;
     let needs_writer = table.needs_pipeline()
+        || is_published(&execution.connection.catalog(), table)
         || options.default.is_some()
         || rules.domains.is_some()
         || filter.is_some()

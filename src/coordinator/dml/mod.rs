@@ -13,6 +13,7 @@ mod copy_errors;
 pub mod copy_lock;
 mod copy_rows;
 mod insert;
+pub mod journaling;
 mod lock_order;
 mod modify;
 mod multi;

@@ -3,6 +3,7 @@
 
 use super::{
     insert::{count_row, row_id_nearby},
+    journaling::record_insert,
     parents::{insert_child, parents_of},
     run_change, with_schema,
 };
@@ -74,19 +75,22 @@ pub async fn insert_row(
     };
     let (tablet, writes) = counted_writes(execution, &context.session.catalog, table, &row)?;
     if !parents.is_empty() {
-        boxed(insert_child(execution, (table, &row), (tablet, writes), parents)).await?;
+        boxed(insert_child(execution, (program, &row), (tablet, writes), parents)).await?;
         return Ok(changed_one(statement, returned));
     }
     let may_commit = execution.state.admission.ends_transaction();
     let unsent = match tablet {
         Some(tablet) if commits_alone(execution) => commit(execution, table, tablet, writes).await,
         Some(tablet) if !may_commit => {
+            if program.is_published {
+                boxed(record_insert(execution.connection, &writes)).await?;
+            }
             buffer(execution, (&context.session.catalog, table), tablet, writes).await.map(|()| None)
         }
         _ => Ok(Some(writes)),
     };
     if let Some(writes) = unsent.map_err(|error| execution.connection.named(error))? {
-        boxed(deliver(execution, table, writes)).await?;
+        boxed(deliver(execution, program, writes)).await?;
     }
     Ok(changed_one(statement, returned))
 }
@@ -145,7 +149,11 @@ pub async fn writes_to_hold(
         let mut inner = Execution { connection: execution.connection, state: &mut state };
         return boxed(insert_by_plan(&mut inner, (statement, table), row, context)).await.map(|_| None);
     }
-    counted_writes(execution, &context.session.catalog, table, &row).map(|(_, writes)| Some(writes))
+    let (_, writes) = counted_writes(execution, &context.session.catalog, table, &row)?;
+    if program.is_published {
+        boxed(record_insert(execution.connection, &writes)).await?;
+    }
+    Ok(Some(writes))
 }
 
 /// The writes of a row, and their tablet if all have the same. Those of a temporary table get none.
@@ -244,9 +252,12 @@ async fn try_writes(execution: &mut Execution<'_>, tablet: TabletId, call: TryWr
     Ok(())
 }
 
-async fn deliver(execution: &mut Execution<'_>, table: &Table, writes: Vec<Write>) -> Result<()> {
+async fn deliver(execution: &mut Execution<'_>, program: &InsertProgram, writes: Vec<Write>) -> Result<()> {
     execution.connection.begin_statement();
-    let mut pending = batch_for(execution.connection, table);
+    if program.is_published {
+        boxed(record_insert(execution.connection, &writes)).await?;
+    }
+    let mut pending = batch_for(execution.connection, &program.table);
     pending.push_all(writes)?;
     deliver_writes(execution, &mut pending).await
 }

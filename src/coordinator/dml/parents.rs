@@ -1,7 +1,7 @@
 //! Writes the row of an INSERT program that has foreign keys, with the locks of the write pipeline and in its order: first the row,
 //! and then KEY SHARE on each parent. In autocommit, one call does it all if the row and its parents are on one tablet.
 
-use super::{Reference, one_row::commits_alone, pipeline::is_replica};
+use super::{Reference, journaling::record_insert, one_row::commits_alone, pipeline::is_replica};
 use crate::{
     base::{
         boxed::boxed,
@@ -52,11 +52,11 @@ pub fn parents_of<'a>(
 /// Makes the writes of a row, and fails unless its parents exist. `tablet` is that of all writes, if they have one.
 pub async fn insert_child(
     execution: &mut Execution<'_>,
-    (table, row): (&Table, &[Value]),
+    (program, row): (&InsertProgram, &[Value]),
     (tablet, mut writes): (Option<TabletId>, Vec<Write>),
     parents: Vec<ParentRow<'_>>,
 ) -> Result<()> {
-    let router = execution.connection.core.shard.router();
+    let (table, router) = (&*program.table, execution.connection.core.shard.router());
     let may_commit = commits_alone(execution) && router.is_enabled(Feature::RowPrograms);
     if let Some(tablet) = tablet.filter(|tablet| may_commit && parents.iter().all(|it| it.tablet == *tablet)) {
         let snapshot = router.tablets().own().begin_snapshot();
@@ -76,16 +76,20 @@ pub async fn insert_child(
             (Err(error), _) => return Err(outcome_unknown(error)),
         }
     }
-    boxed(write_and_lock(execution, (table, row), writes, parents)).await
+    boxed(write_and_lock(execution, (program, row), writes, parents)).await
 }
 
 async fn write_and_lock(
     execution: &mut Execution<'_>,
-    (table, row): (&Table, &[Value]),
+    (program, row): (&InsertProgram, &[Value]),
     writes: Vec<Write>,
     parents: Vec<ParentRow<'_>>,
 ) -> Result<()> {
+    let table = &*program.table;
     execution.transaction().begin_statement();
+    if program.is_published {
+        boxed(record_insert(execution.connection, &writes)).await?;
+    }
     let mut pending = batch_for(execution.connection, table);
     pending.push_all(writes)?;
     send_in_row_order(execution, &mut pending).await?;

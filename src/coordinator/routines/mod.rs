@@ -76,6 +76,7 @@ impl Runtime for Routines {
             HostCall::Transaction(call) => Box::pin(super::execution::host::locking::serve(execution, call)),
             HostCall::TriggerDepth => Box::pin(std::future::ready(Ok(Value::Int4(self.trigger_depth.get())))),
             HostCall::Slot(call) => Box::pin(super::execution::host::slots::serve(execution, *call)),
+            HostCall::Message(call) => Box::pin(super::execution::host::messages::serve(execution, *call)),
             HostCall::Backend(call) => Box::pin(super::execution::host::backend::serve(execution, call)),
             HostCall::RestoreStatistics { pairs, is_of_column } => {
                 Box::pin(super::execution::host::given_statistics::restore(execution, pairs, is_of_column))

@@ -25,6 +25,7 @@ pub enum HostCall {
     Outcome(super::functions::transactions::OutcomeCall),
     Backend(super::functions::backend::BackendCall),
     Slot(Box<super::functions::slots::SlotCall>),
+    Message(Box<super::functions::messages::MessageCall>),
     Cursor(super::functions::current_of::CursorColumn),
     /// Runs an uncorrelated subquery, by its number in the statement of this context, which keeps the result.
     Subquery {

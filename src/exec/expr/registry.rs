@@ -64,6 +64,7 @@ const MODULES: &[&[Entry]] = &[
     functions::locks::ENTRIES,
     functions::log_positions::ENTRIES,
     functions::math::ENTRIES,
+    functions::messages::ENTRIES,
     functions::network::ENTRIES,
     functions::ordered_set::ENTRIES,
     functions::passwords::ENTRIES,

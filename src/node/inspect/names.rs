@@ -5,7 +5,14 @@
 
 use super::{PAUSE, folders::Core, hex, looker::Looker, replay::replay, tablet::Tablet};
 use crate::{
-    base::{ids::IndexId, key, row::long, text, time::Timestamp, value::Value},
+    base::{
+        ids::{IndexId, StorageId},
+        key,
+        row::long,
+        text,
+        time::Timestamp,
+        value::Value,
+    },
     catalog::{self, Catalog, KEY_VALUE_STORAGE, SYSTEM_PREFIX, SYSTEM_STORAGE, Table},
     error::Result,
     storage::lsm::Stored,
@@ -79,6 +86,7 @@ impl Names {
             Some(table) => table.name.clone(),
             None if storage == SYSTEM_STORAGE => "(catalog)".into(),
             None if storage == KEY_VALUE_STORAGE => "(key-value)".into(),
+            None if storage == StorageId::JOURNAL => "(change journals)".into(),
             None => format!("(storage {storage})"),
         };
         let index_name = match table.and_then(|table| table.index(index)) {

@@ -185,6 +185,8 @@ pub enum Broken {
     InsertsPastOthers,
     /// A change stream takes the copies and sweeps of moves for changes.
     StreamsStrayVersions,
+    /// A change stream reads no change journal.
+    StreamsNetChanges,
 }
 
 impl Broken {

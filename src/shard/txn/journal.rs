@@ -8,7 +8,7 @@
 //! group has come.
 
 use crate::{
-    base::{key, limits, sqlstate::SqlState},
+    base::{ids::StorageId, key, limits, sqlstate::SqlState},
     catalog::SYSTEM_STORAGE,
     env::signal::Signal,
     error::{Effect, Error, Result},
@@ -124,7 +124,11 @@ impl Journal {
         writes: impl Iterator<Item = (&'w [u8], Option<&'w [u8]>)>,
     ) -> Result<()> {
         let rows = writes.filter(|(key, _)| key::split(key).is_none_or(|(storage, ..)| storage != SYSTEM_STORAGE));
-        let limits = rows.map(|(_, value)| if value.is_some() { ReserveUse::Reached } else { ReserveUse::HalfUsed });
+        // The deletes that free space may need a change journal.
+        let adds = |key: &[u8], value: Option<&[u8]>| {
+            value.is_some() && key::split(key).is_none_or(|(storage, ..)| storage != StorageId::JOURNAL)
+        };
+        let limits = rows.map(|(key, value)| if adds(key, value) { ReserveUse::Reached } else { ReserveUse::HalfUsed });
         match (limits.min(), self) {
             (None, _) => Ok(()),
             (Some(from), Journal::Replicated(replicated)) => replicated.group.check_reserve(from),

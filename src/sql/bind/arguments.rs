@@ -61,6 +61,7 @@ fn parameters_of(function: &str) -> &'static [Parameter] {
         "random" => &[("min", None), ("max", None)],
         "random_normal" => &[("mean", ZERO), ("stddev", None)],
         "array_sort" => &[("array", None), ("descending", None), ("nulls_first", None)],
+        "pg_logical_emit_message" => &[("transactional", None), ("prefix", None), ("message", None), ("flush", None)],
         "pg_create_logical_replication_slot" => &[
             ("slot_name", None),
             ("plugin", None),

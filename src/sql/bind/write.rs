@@ -16,7 +16,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
-    catalog::trigger::TriggerEvent,
+    catalog::{publication, trigger::TriggerEvent},
     error::{Error, Result},
     sql::{
         expr::Expr,
@@ -209,6 +209,8 @@ impl Binder<'_> {
             || target.has_instead_triggers()
             || !target.view_checks().is_empty()
             || target.secured.is_some() && !target.table.is_multi()
+            // The session lists the changed rows in its change journal.
+            || publication::is_published(self.context.catalog, &target.table)
     }
 
     /// Refuses what the writers of a multi-leader table cannot do.

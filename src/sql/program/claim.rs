@@ -101,7 +101,7 @@ fn change_by_key(statement: &Statement, catalog: &Catalog) -> Option<Arc<ChangeP
     let [Expr::Subplan { number: 0, data_type }] = *keys else { return None };
     gather.targets = Targets::PartitionOf(vec![Expr::Literal { value: Value::Null, data_type }]);
     match compile_write::compile(&alone, catalog)? {
-        Program::Change(program) => Some(program),
+        Program::Change(program) if !program.frees_published_value => Some(program),
         _ => None,
     }
 }

@@ -15,7 +15,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Catalog, Index, Table},
+    catalog::{Catalog, Index, Table, publication},
     sql::{
         expr::{
             Expr,
@@ -40,6 +40,25 @@ const PARTS_MAX: usize = 512;
 
 /// The program of INSERT, UPDATE or DELETE, if it can have one.
 pub(super) fn compile(statement: &Statement, catalog: &Catalog) -> Option<Program> {
+    let mut program = of_body(statement, catalog)?;
+    match &mut program {
+        Program::Insert(insert) if publication::is_published(catalog, &insert.table) => {
+            Arc::get_mut(insert)?.is_published = true;
+        }
+        Program::Change(by_key) if publication::is_published(catalog, &by_key.change.table) => {
+            let by_key = Arc::get_mut(by_key)?;
+            by_key.is_published = true;
+            if let Action::Update { positions, .. } = &by_key.change.code.action {
+                let is_assigned = |position| positions.contains(&position);
+                by_key.frees_published_value = publication::may_free_unique(&by_key.change.table, is_assigned);
+            }
+        }
+        _ => {}
+    }
+    Some(program)
+}
+
+fn of_body(statement: &Statement, catalog: &Catalog) -> Option<Program> {
     if statement.multi_use != MultiUse::None || !statement.subplans.is_empty() {
         return None;
     }
@@ -64,7 +83,8 @@ pub(super) fn compile(statement: &Statement, catalog: &Catalog) -> Option<Progra
     }
 }
 
-/// The program of a change that needs the write pipeline only for CHECK constraints, ON CONFLICT or the parents of a new row.
+/// The program of a change that needs the write pipeline only for CHECK constraints, ON CONFLICT, the parents of a new row or a
+/// publication.
 fn of_pipeline(plan: &WritePlan, catalog: &Catalog) -> Option<Program> {
     let change = plan.change.as_ref().filter(|change| plan.prelude.is_empty() && change.view_checks.is_none())?;
     let (rules, table) = (&*change.rules, &change.rules.table);
@@ -103,6 +123,12 @@ fn of_pipeline(plan: &WritePlan, catalog: &Catalog) -> Option<Program> {
             values.iter_mut().for_each(|value| substitute(value, inner.unwrap_or_default()));
             let action = Action::Update { positions: positions.clone(), values: placed(&values, &scan.columns)? };
             by_key((scan, key), action, results, true)
+        }
+        (ChangeSource::Delete, None) if table.referenced_by.is_empty() => {
+            let (Node::Gather(gather), _) = below_projection(&plan.input)? else { return None };
+            let found =
+                lookup(gather, below_projection(&gather.input)?.0).filter(|(scan, _)| scan.table.id == table.id);
+            by_key(found?, Action::Delete, Results { checks: Vec::new(), ..results }, true)
         }
         _ => None,
     }
@@ -196,6 +222,7 @@ fn insert(table: &Arc<Table>, input: &Node, results: Results, parents: Vec<Paren
         parents.is_empty() && results.returning.is_empty() && (is_scalar || values.iter().all(only_draws));
     Some(Program::Insert(Arc::new(InsertProgram {
         may_be_held,
+        is_published: false,
         draws: if is_scalar { Vec::new() } else { draws_of(&values) },
         table: table.clone(),
         values,
@@ -284,7 +311,17 @@ fn finish(table: &Arc<Table>, mut code: Code, mut constants: Vec<Expr>, key: &[E
     let is_whole = format.width() == key.len();
     let change = Arc::new(CompiledChange::new(table.clone(), code));
     let is_plain = !constants.iter().any(is_volatile);
-    let program = Arc::new(ChangeProgram { change, is_plain, constants, arguments, key, format });
+    let (is_published, frees_published_value) = (false, false);
+    let program = Arc::new(ChangeProgram {
+        change,
+        is_plain,
+        is_published,
+        frees_published_value,
+        constants,
+        arguments,
+        key,
+        format,
+    });
     if is_whole {
         return Some(Program::Change(program));
     }

@@ -28,6 +28,8 @@ pub struct InsertProgram {
     pub is_plain: bool,
     /// It has no foreign key and no RETURNING, and its values have no effect but on sequences. So its writes can be sent later.
     pub may_be_held: bool,
+    /// The session lists its row in the change journal.
+    pub is_published: bool,
     pub(super) results: Results,
 }
 
@@ -66,6 +68,10 @@ pub struct ChangeProgram {
     pub change: Arc<CompiledChange>,
     /// It has no volatile value.
     pub is_plain: bool,
+    /// The session lists its row in the change journal.
+    pub is_published: bool,
+    /// The journal must be stored even if this is the only change, so the call that makes it cannot commit.
+    pub frees_published_value: bool,
     /// All that does not depend on the row: the arguments of the change, and then the values that only the key needs.
     pub(super) constants: Vec<Expr>,
     pub(super) arguments: usize,

@@ -56,7 +56,7 @@ pub(super) fn with_faults(seed: u64) -> Plan {
 }
 
 /// Splits, merges or rebalances the partitions of a table now and then. Many attempts are refused.
-async fn repartition(env: Env, machines: Rc<Machines>, table: &'static str, mut random: Random) {
+pub(super) async fn repartition(env: Env, machines: Rc<Machines>, table: &'static str, mut random: Random) {
     loop {
         env.sleep(Duration::from_millis(random.below(2000))).await;
         let Some(door) = machines.all[random.below(machines.all.len() as u64) as usize].door(0) else { continue };

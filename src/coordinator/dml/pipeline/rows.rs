@@ -21,9 +21,12 @@ use crate::{
         value::Value,
         write::Write,
     },
-    catalog::{Catalog, Table, index::Outdated, show_value, trigger::TriggerEvent},
+    catalog::{Catalog, Table, index::Outdated, publication::is_published, show_value, trigger::TriggerEvent},
     coordinator::{
-        dml::insert::{count_row, row_id_nearby},
+        dml::{
+            insert::{count_row, row_id_nearby},
+            journaling::{record_change, record_insert},
+        },
         execution::{
             Execution,
             nested::tables_in_use::is_followed,
@@ -99,6 +102,7 @@ pub struct Stage {
     may_load: bool,
     /// The routines that are called for each of its rows, other than triggers.
     calls: RoutineCalls,
+    is_published: bool,
 }
 
 impl Stage {
@@ -111,7 +115,8 @@ impl Stage {
         assigned: &[usize],
     ) -> Stage {
         let has_links = !pipeline.as_replica && !rules.table.foreign_keys_disabled;
-        let links = has_links.then(|| foreign_keys::links(&execution.connection.catalog(), &rules.table, event));
+        let catalog = execution.connection.catalog();
+        let links = has_links.then(|| foreign_keys::links(&catalog, &rules.table, event));
         let triggers = RowTriggers::new(rules, event, assigned, pipeline.as_replica);
         let calls = RoutineCalls::of(rules.programs().flat_map(|program| &program.expressions)).max(pipeline.calls);
         Stage {
@@ -123,6 +128,7 @@ impl Stage {
             assigned: assigned.to_vec(),
             may_load: false,
             calls,
+            is_published: !rules.is_view && is_published(&catalog, &rules.table),
         }
     }
 
@@ -288,7 +294,13 @@ impl Stage {
         for (number, row) in rows.iter().enumerate() {
             if !are_written {
                 let writes = self.writes_of(execution, (&catalog, &layout), row, rows.len() == 1)?;
+                if self.is_published && self.event == TriggerEvent::Insert {
+                    boxed(record_insert(execution.connection, &writes)).await?;
+                }
                 pipeline.output.push(execution, table, (writes, row.line), self.may_load).await?;
+            }
+            if self.is_published && self.event != TriggerEvent::Insert {
+                boxed(record_change(execution.connection, (table, &layout), row)).await?;
             }
             if notes_moves {
                 note_move(execution, &layout, row)?;

@@ -5,6 +5,7 @@ pub mod current_of;
 pub mod given_statistics;
 mod lock_batch;
 pub mod locking;
+pub mod messages;
 pub mod outcomes;
 pub mod slots;
 

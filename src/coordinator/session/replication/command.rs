@@ -38,6 +38,7 @@ pub enum SnapshotAction {
 pub struct StreamOptions {
     pub publications: Vec<String>,
     pub is_binary: bool,
+    pub has_messages: bool,
 }
 
 /// `None` if the text is SQL. That includes SHOW.
@@ -123,15 +124,15 @@ fn stream_options(mut options: Options) -> Result<StreamOptions> {
         return Err(Error::unsupported(format!("this kind of streaming with proto_version {version}"))
             .with_hint(format!("Use version {version_min} or higher.")));
     }
-    // No transaction has logical messages or an origin, so every value of these two gives the same stream.
-    options.flag("messages")?;
+    let has_messages = options.flag("messages")?;
+    // No transaction has an origin, so both values give the same stream.
     let is_origin = |value: &String| value.eq_ignore_ascii_case("any") || value.eq_ignore_ascii_case("none");
     if let Some(value) = options.take("origin").filter(|value| !is_origin(value)) {
         return Err(invalid("origin", &value, "any or none"));
     }
     let is_binary = options.flag("binary")?;
     options.finish("proto_version, publication_names, binary, streaming, messages and origin")?;
-    Ok(StreamOptions { publications, is_binary })
+    Ok(StreamOptions { publications, is_binary, has_messages })
 }
 
 /// The names and values of the options that have not been taken yet.

@@ -77,16 +77,32 @@ impl Encoder {
         })
     }
 
-    pub fn truncate(&mut self, out: &mut Messages, tables: &[Arc<Table>]) -> Result<()> {
+    /// `options` are CASCADE and RESTART IDENTITY.
+    pub fn truncate(&mut self, out: &mut Messages, tables: &[Arc<Table>], options: (bool, bool)) -> Result<()> {
         for table in tables {
             self.relation(out, table, false)?;
         }
         out.data(self.next_lsn(), |bytes| {
             bytes.push(b'T');
             bytes.extend((tables.len() as u32).to_be_bytes());
-            // The stored versions do not tell of CASCADE or RESTART IDENTITY.
-            bytes.push(0);
+            bytes.push(u8::from(options.0) | u8::from(options.1) << 1);
             bytes.extend(tables.iter().flat_map(|table| table.id.0.to_be_bytes()));
+        })
+    }
+
+    /// A logical message. Outside a transaction its LSN is a position, which the client may confirm.
+    pub fn message(
+        &mut self,
+        out: &mut Messages,
+        (is_transactional, lsn): (bool, Timestamp),
+        (prefix, content): (&str, &[u8]),
+    ) -> Result<()> {
+        out.data(if is_transactional { self.next_lsn() } else { lsn.0 }, |bytes| {
+            bytes.extend([b'M', u8::from(is_transactional)]);
+            bytes.extend(lsn.0.to_be_bytes());
+            bytes.extend(prefix.bytes().chain([0]));
+            bytes.extend((content.len() as u32).to_be_bytes());
+            bytes.extend_from_slice(content);
         })
     }
 

@@ -61,7 +61,8 @@ impl ReplicationSender {
         warn_of_missing_publications(connection, &options.publications);
         let slot = slots::acquire(shard.kv(), slot, Some(database), slot_client(connection)).await?;
         let start = after.max(slot.confirmed());
-        let scope = Scope::Publications { database, names: options.publications.clone() };
+        let scope =
+            Scope::Publications { database, names: options.publications.clone(), has_messages: options.has_messages };
         let stream = ChangeStream::open(&shard, scope, start).await;
         slot.check()?;
         let timeout = duration_millis(&connection.settings.show("wal_sender_timeout")?).filter(|millis| *millis > 0);
@@ -168,7 +169,16 @@ impl Rounds {
                     feedback.begin();
                     encoder.begin(messages, timestamp, catalog)?;
                 }
-                Event::Truncate(tables) => encoder.truncate(messages, &tables)?,
+                Event::Truncate { tables, cascade, restart_identity } => {
+                    encoder.truncate(messages, &tables, (cascade, restart_identity))?
+                }
+                Event::Message { is_transactional, lsn, prefix, content } => {
+                    encoder.message(messages, (is_transactional, lsn), (&prefix, &content))?;
+                    if !is_transactional {
+                        *pause = PAUSE_MIN;
+                        feedback.commit(lsn, env.now());
+                    }
+                }
                 Event::Row { table, old, new } => encoder.row(messages, &table, old.as_deref(), new.as_deref())?,
                 Event::Stored { .. } => return Err(Error::internal("a stored row in the stream of a publication")),
                 Event::Commit(position) => {

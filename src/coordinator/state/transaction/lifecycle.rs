@@ -1,6 +1,9 @@
 //! How the transaction of a connection begins and ends, and what it does at the start of each statement and attempt.
 
-use super::{SessionTransaction, notifications::Action, pending_work::PendingWork, replica_constraints::Tightened};
+use super::{
+    SessionTransaction, journal::ChangeJournal, notifications::Action, pending_work::PendingWork,
+    replica_constraints::Tightened,
+};
 use crate::{
     base::{
         boxed::boxed,
@@ -10,7 +13,7 @@ use crate::{
     catalog::{Object, Privileges, revocation::may_revoke},
     coordinator::state::{connection::Connection, constraints::ConstraintModes},
     error::{Effect, Error, Result},
-    kv::Level,
+    kv::{Level, outcomes::OutcomeRow},
     sql::{access::Need, plan::Statement},
 };
 
@@ -209,25 +212,14 @@ impl Connection {
     /// Commits, and then records its DDL, sends its notifications and its writes to multi-leader tables, and releases its advisory
     /// locks. It rolls back instead if these writes are sure to fail, or if the locks were lost.
     async fn commit_mixed(&mut self) -> Result<()> {
-        let (core, cancel) = (self.core.clone(), self.cancel.clone());
+        let core = self.core.clone();
         // The caller has run the checks and read the cursors, because that takes statements.
-        let PendingWork { deferred, audited, actions, mut outcome, constraints: _, cursors: _ } =
+        let PendingWork { deferred, audited, actions, mut outcome, journal, constraints: _, cursors: _ } =
             std::mem::take(&mut self.open_transaction().pending);
-        let mut checked = deferred.check(core.shard.kv());
-        let has_written = self.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
-        if let Some(row) = &mut outcome
-            && checked.is_ok()
-        {
-            checked = cancel.race(row.mark_committed(&mut self.open_transaction().kv)).await;
-        }
-        if checked.is_ok() && self.catalog_change().is_some() {
-            let timeout = self.settings.limits().lock;
-            let mut locks = crate::kv::CatalogLocks(&mut self.open_transaction().kv);
-            checked = boxed(locks.before_commit(timeout, cancel.requested())).await;
-        }
-        if checked.is_ok() && has_written && core.shard.router().leaders_can_change() {
-            checked = self.advisory.check(&cancel).await;
-        }
+        let checked = match deferred.check(core.shard.kv()) {
+            Ok(()) => self.complete_writes(journal, outcome.as_mut()).await,
+            failed => failed,
+        };
         if let Err(error) = checked {
             self.roll_back().await;
             return Err(error);
@@ -272,6 +264,28 @@ impl Connection {
             outcome = outcome.and(boxed(table.confirm(core.shard.kv())).await);
         }
         outcome
+    }
+
+    /// Adds the transaction's own records to its writes, and takes or checks the locks that its commit relies on.
+    async fn complete_writes(&mut self, journal: ChangeJournal, outcome: Option<&mut OutcomeRow>) -> Result<()> {
+        let (cancel, database) = (self.cancel.clone(), self.database);
+        if journal.end() > 0 {
+            let storing = boxed(journal.store(&mut self.open_transaction().kv, database));
+            cancel.race(storing).await.map_err(|error| error.with_effect(Effect::NotDone))?;
+        }
+        let has_written = self.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
+        if let Some(row) = outcome {
+            cancel.race(row.mark_committed(&mut self.open_transaction().kv)).await?;
+        }
+        if self.catalog_change().is_some() {
+            let timeout = self.settings.limits().lock;
+            let mut locks = crate::kv::CatalogLocks(&mut self.open_transaction().kv);
+            boxed(locks.before_commit(timeout, cancel.requested())).await?;
+        }
+        if has_written && self.core.shard.router().leaders_can_change() {
+            self.advisory.check(&cancel).await?;
+        }
+        Ok(())
     }
 
     /// Undoes the writes, settings and locks since a savepoint, and ends the failed state. If the statement is cancelled while a tablet

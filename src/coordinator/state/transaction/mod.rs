@@ -3,6 +3,7 @@
 pub mod checkpoint;
 pub mod cursor_rows;
 pub mod deferred;
+pub mod journal;
 pub mod lifecycle;
 pub mod notifications;
 pub mod open_cursors;

@@ -3,7 +3,9 @@
 //! Each method, and the commit itself (`lifecycle.rs`), destructures the type without `..`. So a new kind of work does not compile
 //! until it is decided how it is committed and undone, and that it keeps a statement from committing in its call.
 
-use super::{deferred::DeferredWrites, notifications::PendingActions, open_cursors::OpenCursors};
+use super::{
+    deferred::DeferredWrites, journal::ChangeJournal, notifications::PendingActions, open_cursors::OpenCursors,
+};
 use crate::{
     coordinator::state::{access::audit::AuditEvent, constraints::DeferredChecks},
     kv::outcomes::OutcomeRow,
@@ -24,6 +26,8 @@ pub struct PendingWork {
     pub actions: PendingActions,
     /// Present once the client has asked for its id.
     pub outcome: Option<OutcomeRow>,
+    /// What it has done to published tables.
+    pub journal: ChangeJournal,
 }
 
 /// The lengths of its lists at a savepoint, or before a statement.
@@ -32,6 +36,7 @@ pub struct WorkMark {
     deferred: usize,
     audited: usize,
     actions: usize,
+    journal: u64,
 }
 
 impl PendingWork {
@@ -44,28 +49,30 @@ impl PendingWork {
     /// Whether a client could tell that it was committed.
     #[inline]
     pub fn has_effects(&self) -> bool {
-        let PendingWork { deferred, audited: _, constraints, cursors, actions, outcome } = self;
+        let PendingWork { deferred, audited: _, constraints, cursors, actions, outcome, journal } = self;
         !(deferred.is_empty()
             && constraints.is_empty()
             && cursors.is_empty()
             && actions.is_empty()
             && outcome.is_none())
+            || journal.is_needed()
     }
 
     /// A mark for [`PendingWork::discard_from`].
     #[inline]
     pub fn mark(&self) -> WorkMark {
-        let PendingWork { deferred, audited, constraints: _, cursors: _, actions, outcome: _ } = self;
-        WorkMark { deferred: deferred.len(), audited: audited.len(), actions: actions.len() }
+        let PendingWork { deferred, audited, constraints: _, cursors: _, actions, outcome: _, journal } = self;
+        WorkMark { deferred: deferred.len(), audited: audited.len(), actions: actions.len(), journal: journal.end() }
     }
 
     /// Discards the work since a mark. `statement` is the first one after it.
     pub fn discard_from(&mut self, mark: WorkMark, statement: u32) {
         // The client keeps the transaction's id.
-        let PendingWork { deferred, audited, constraints, cursors, actions, outcome: _ } = self;
+        let PendingWork { deferred, audited, constraints, cursors, actions, outcome: _, journal } = self;
         deferred.truncate(mark.deferred);
         audited.truncate(mark.audited);
         actions.truncate(mark.actions);
+        journal.truncate(mark.journal);
         constraints.discard_from(statement);
         cursors.discard_from(statement);
     }

@@ -146,11 +146,11 @@ pub fn row_lock(table: TableId, key: Expr, mode: RowLockMode, wait: LockWait) ->
     Ok(Expr::Call { function: find_internal(LOCK_ROW)?, arguments, data_type: DataType::of(TypeKind::Bool) })
 }
 
-/// Whether an expression is a call that takes or releases an advisory lock, or notifies.
+/// Whether an expression is a call that takes or releases an advisory lock, notifies, or sends a logical message.
 pub fn locks_or_notifies(expr: &Expr) -> bool {
     let Expr::Call { function, .. } = expr else { return false };
     let name = function.entry().map(|entry| entry.signature.name);
-    name.is_some_and(|name| name == "pg_notify" || name.contains("_advisory_"))
+    name.is_some_and(|name| ["pg_notify", super::messages::EMIT_MESSAGE].contains(&name) || name.contains("_advisory_"))
 }
 
 /// The table whose rows a condition locks, if it is such a call.

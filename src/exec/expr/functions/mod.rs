@@ -30,6 +30,7 @@ pub mod lock_batch;
 pub mod locks;
 pub(crate) mod log_positions;
 pub mod math;
+pub mod messages;
 pub(crate) mod network;
 pub(crate) mod ordered_set;
 pub(crate) mod passwords;

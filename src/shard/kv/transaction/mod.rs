@@ -34,6 +34,7 @@ mod table_lock;
 #[cfg(test)]
 mod tests;
 mod undo_task;
+mod unrouted;
 mod write;
 
 pub use after_lock::{AfterLock, FullScans, WatchedReads};

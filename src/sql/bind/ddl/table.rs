@@ -72,7 +72,7 @@ fn truncate_tables(
             tables.push(child.id);
         }
     }
-    Ok(Define::Truncate { cascaded: tables.len() - named, tables, restart_identity })
+    Ok(Define::Truncate { cascaded: tables.len() - named, tables, cascade, restart_identity })
 }
 
 fn still_referenced(parent: &Table, child: &Table) -> Error {

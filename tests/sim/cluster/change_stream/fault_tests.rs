@@ -3,12 +3,13 @@
 use super::{
     DATABASE, create_slot,
     mirror::{Mirror, State},
+    order::{self, OrderCheck},
     publication,
 };
 use crate::cluster::{
     Errand, Fault, HEALED_MAX, Plan, START_MAX, Scenario,
     client::Client,
-    commit_tests::{seeds, strike},
+    commit_tests::{Told, repartition, seeds, strike},
     history_tests::small_plan,
     load_tests::copy,
     statement_tests::{ask, shard},
@@ -33,7 +34,8 @@ use std::{
     time::Duration,
 };
 
-const SETUP: [&str; 8] = [
+const SETUP: [&str; 9] = [
+    order::TABLE,
     "CREATE TABLE IF NOT EXISTS loads (k INT PRIMARY KEY, batch INT, v TEXT)",
     "DROP TABLE IF EXISTS late",
     "CREATE TABLE IF NOT EXISTS late (k INT PRIMARY KEY, u INT, v INT) PARTITION BY RANGE (k) WITH (bounds = '{10}')",
@@ -119,6 +121,7 @@ struct Subscriber {
     slot: &'static str,
     database: Option<DatabaseId>,
     mirror: RefCell<Mirror>,
+    order: RefCell<OrderCheck>,
     /// For a control: the next change of a row is lost.
     drops_change: Cell<bool>,
     trace: Trace,
@@ -187,6 +190,7 @@ impl Subscriber {
                 }
                 _ => {}
             }
+            mirror.problems.extend(self.order.borrow_mut().apply(&event));
             self.trace.count("transactions", u64::from(matches!(event, Event::Commit(_))));
             if !(matches!(&event, Event::Row { old, new, .. } if old != new) && self.drops_change.take()) {
                 mirror.apply(event);
@@ -196,20 +200,9 @@ impl Subscriber {
     }
 }
 
-async fn stream_under_faults(scenario: &Scenario, drops_change: bool) -> Vec<String> {
-    let Scenario { env, machines, trace, .. } = scenario;
-    let _listening = trace.listen(scenario.plan.log);
-    scenario.begin_with_table().await;
-    assert!(scenario.within(START_MAX, &SETUP.map(String::from), "the tables").await, "{:#?}", trace.take());
-    let (mut subscribers, is_over) = (Vec::new(), Rc::new(Cell::new(false)));
-    for (number, slot, database) in [(110, "rows", Some(DATABASE)), (111, "everything", None)] {
-        let state = State::read(&shard(&machines.all[0]), create_slot(scenario, slot, database).await).await.unwrap();
-        let mirror = RefCell::new(Mirror::copy_of(&state, database.is_none()));
-        let subscriber =
-            Rc::new(Subscriber { slot, database, mirror, drops_change: drops_change.into(), trace: trace.clone() });
-        env.spawn(TaskClass::Query, subscriber.clone().run(scenario.client(number))).detach();
-        subscribers.push(subscriber);
-    }
+/// Runs the clients beside the faults. Returns the outcomes of the transactions of `order.rs`.
+async fn run_clients(scenario: &Scenario) -> Vec<Told> {
+    let (env, is_over, told) = (&scenario.env, Rc::new(Cell::new(false)), Rc::<RefCell<Vec<Told>>>::default());
     let clients = [
         work(scenario.client(100), write, 400, is_over.clone()),
         work(scenario.client(101), write, 400, is_over.clone()),
@@ -221,11 +214,35 @@ async fn stream_under_faults(scenario: &Scenario, drops_change: bool) -> Vec<Str
         let operating = scenario.operator(5).run(0, scenario.plan.errands.clone(), is_over.clone());
         env.spawn(TaskClass::Query, operating).detach();
     }
+    let ordered = env.spawn(TaskClass::Query, order::run(scenario.client(104), told.clone(), is_over.clone()));
     env.sleep(Duration::from_secs(1)).await;
+    let moves = repartition(env.clone(), scenario.machines.clone(), "steps", Random::new(scenario.plan.seed, 16));
+    let moves = env.spawn(TaskClass::Query, moves);
     strike(scenario, if scenario.plan.seed % 4 == 3 { "late_u" } else { "late" }, &is_over).await;
+    moves.cancel().await;
+    ordered.await;
     for client in clients {
         client.await;
     }
+    assert!(told.borrow().contains(&Told::Done), "seed {}: no ordered transaction has committed", scenario.plan.seed);
+    told.take()
+}
+
+async fn stream_under_faults(scenario: &Scenario, drops_change: bool) -> Vec<String> {
+    let Scenario { env, machines, trace, .. } = scenario;
+    let _listening = trace.listen(scenario.plan.log);
+    scenario.begin_with_table().await;
+    assert!(scenario.within(START_MAX, &SETUP.map(String::from), "the tables").await, "{:#?}", trace.take());
+    let mut subscribers = Vec::new();
+    for (number, slot, database) in [(110, "rows", Some(DATABASE)), (111, "everything", None)] {
+        let state = State::read(&shard(&machines.all[0]), create_slot(scenario, slot, database).await).await.unwrap();
+        let mirror = RefCell::new(Mirror::copy_of(&state, database.is_none()));
+        let (order, drops_change) = (RefCell::default(), drops_change.into());
+        let subscriber = Rc::new(Subscriber { slot, database, mirror, order, drops_change, trace: trace.clone() });
+        env.spawn(TaskClass::Query, subscriber.clone().run(scenario.client(number))).detach();
+        subscribers.push(subscriber);
+    }
+    let told = run_clients(scenario).await;
     let (end, until) = (slots::position(shard(&machines.all[0]).kv()).await.unwrap(), env.now() + 2 * HEALED_MAX);
     let mut problems = Vec::new();
     for subscriber in subscribers {
@@ -238,6 +255,9 @@ async fn stream_under_faults(scenario: &Scenario, drops_change: bool) -> Vec<Str
                 trace.take()
             );
             env.sleep(Duration::from_millis(100)).await;
+        }
+        if subscriber.database.is_some() && subscriber.mirror.borrow().problems.is_empty() {
+            problems.extend(subscriber.order.borrow().compare(&told));
         }
         problems.extend(subscriber.mirror.borrow().problems.iter().take(3).cloned());
     }
@@ -283,6 +303,16 @@ fn a_single_node_is_rebuilt_from_its_stream() {
 #[test]
 fn a_dropped_change_is_found() {
     assert!(problems(Plan { faults: 1, ..plan(0, 1) }, true).iter().any(|problem| problem.contains("differs")));
+}
+
+#[test]
+fn net_changes_are_found_to_be_out_of_order() {
+    let plan = Plan {
+        adjust: |options| options.transactions.broken = Some(Broken::StreamsNetChanges),
+        faults: 1,
+        ..plan(0, 1)
+    };
+    assert!(problems(plan, false).iter().any(|problem| problem.contains("out of order")));
 }
 
 #[test]

@@ -111,7 +111,8 @@ impl Mirror {
                 assert!(at >= self.position, "the position goes back");
                 self.position = at;
             }
-            Event::Truncate(tables) => tables.iter().for_each(|table| drop(self.tables.remove(&table.id))),
+            Event::Message { .. } => {}
+            Event::Truncate { tables, .. } => tables.iter().for_each(|table| drop(self.tables.remove(&table.id))),
             Event::Row { table, old, new } => self.change(&table, old, new),
             Event::Stored { key, value: Some(value) } => drop(self.stored.as_mut().unwrap().insert(key, value)),
             Event::Stored { key, value: None } => drop(self.stored.as_mut().unwrap().remove(&key)),

@@ -2,6 +2,7 @@
 
 mod fault_tests;
 mod mirror;
+mod order;
 mod tests;
 
 use super::{Scenario, statement_tests::shard};
@@ -15,7 +16,7 @@ use distdb::{
 const DATABASE: DatabaseId = DatabaseId(6);
 
 fn publication(name: &str) -> Scope {
-    Scope::Publications { database: DATABASE, names: vec![name.into()] }
+    Scope::Publications { database: DATABASE, names: vec![name.into()], has_messages: true }
 }
 
 /// Returns the slot's position.

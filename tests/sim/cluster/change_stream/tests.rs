@@ -13,15 +13,17 @@ use crate::cluster::{
     tests::with_table_of,
 };
 use distdb::{
-    base::{sqlstate::SqlState, time::Timestamp, value::Value},
+    base::{ids::StorageId, key, sqlstate::SqlState, time::Timestamp, value::Value},
     cluster::Change,
     coordinator::{
         DEFAULT_NAMESPACE, Export, RecordKey, RestoreStep, Session, TableChoice, TableStep,
         changes::{ChangeStream, Event, Scope},
     },
     shard::Shard,
+    storage::lsm::{Direction, View},
+    txn::Broken,
 };
-use std::{rc::Rc, time::Duration};
+use std::{ops::Bound, rc::Rc, time::Duration};
 
 /// A session, and a stream of the publication `p`.
 struct Subscription {
@@ -60,7 +62,11 @@ impl Subscription {
         loop {
             match self.stream.next().await.unwrap() {
                 Event::Begin { .. } | Event::Stored { .. } => {}
-                Event::Truncate(tables) => {
+                Event::Message { is_transactional, prefix, content, .. } => {
+                    let shown = format!("{prefix}:{}", String::from_utf8_lossy(&content));
+                    if is_transactional { changes.push(shown) } else { transactions += &shown }
+                }
+                Event::Truncate { tables, .. } => {
                     changes.extend(tables.iter().map(|table| format!("truncate {}", table.name)))
                 }
                 Event::Row { old: None, new, .. } => changes.push(format!("+{}", show(new.unwrap()))),
@@ -97,6 +103,10 @@ fn plan(nodes: u32) -> Plan {
 
 /// Runs each line of a script, and expects the transactions that follow its `=>`.
 fn check(setup: &'static str, script: &'static str) {
+    check_on(plan, setup, script);
+}
+
+fn check_on(plan: fn(u32) -> Plan, setup: &'static str, script: &'static str) {
     for nodes in [1, 3] {
         with_table_of(plan(nodes), move |scenario| async move {
             let (mut subscription, mut all) = (Subscription::after(&scenario, setup).await, String::new());
@@ -112,8 +122,98 @@ fn check(setup: &'static str, script: &'static str) {
 }
 
 #[test]
-fn deletes_come_first_and_free_the_unique_values() {
+fn a_transaction_has_what_its_statements_did() {
     check(
+        "CREATE TABLE t (k INT PRIMARY KEY, u INT UNIQUE, v INT); CREATE PUBLICATION p FOR ALL TABLES;
+        CREATE TABLE c (k INT PRIMARY KEY, parent INT REFERENCES late ON UPDATE CASCADE ON DELETE CASCADE)",
+        "INSERT INTO t VALUES (2, 2, 0), (3, NULL, 0), (1, 1, 0) => [+2,2,0 +3,_,0 +1,1,0]
+        UPDATE t SET u = 3 WHERE k = 3 => [3,_,0>3,3,0]
+        UPDATE t SET u = 4 WHERE k = 3 => [3,3,0>3,4,0]
+        UPDATE t SET k = 4 WHERE k = 3 => [3,4,0>4,4,0]
+        INSERT INTO t VALUES (9, 9, 9); UPDATE t SET v = 8 WHERE k = 9; DELETE FROM t WHERE k = 9 => [+9,9,9 9,9,9>9,9,8 -9,9,8]
+        UPDATE t SET v = 1 WHERE k = 4; UPDATE t SET v = 2 WHERE k = 4 => [4,4,0>4,4,1 4,4,1>4,4,2]
+        DELETE FROM t WHERE k = 4; INSERT INTO t VALUES (4, 5, 0) ON CONFLICT (k) DO UPDATE SET v = 7 => [-4,4,2 +4,5,0]
+        UPDATE t SET u = 0 WHERE k = 1; UPDATE t SET u = 1 WHERE k = 2; UPDATE t SET u = 2 WHERE k = 1 => [1,1,0>1,0,0 2,2,0>2,1,0 1,0,0>1,2,0]
+        BEGIN; DELETE FROM t WHERE k = 4; SAVEPOINT a; DELETE FROM t; ROLLBACK TO a; UPDATE t SET k = 4 WHERE k = 2; COMMIT => [-4,5,0 2,1,0>4,1,0]
+        DO $$ BEGIN INSERT INTO late VALUES (1); BEGIN INSERT INTO late VALUES (2), (1); EXCEPTION WHEN others THEN END; END $$ => [+1]
+        INSERT INTO c VALUES (7, 1); UPDATE late SET k = 2; DELETE FROM late => [+7,1 1>2 7,1>7,2 -2 -7,2]
+        SELECT pg_logical_emit_message(true, 'p', 'a'); DELETE FROM t WHERE k = 1; SELECT pg_logical_emit_message(true, 'q', 'b'::bytea) => [p:a -1,2,0 q:b]
+        BEGIN; SELECT pg_logical_emit_message(true, 'p', 'a'), pg_logical_emit_message(false, 'p', 'b'); ROLLBACK => p:b
+        UPDATE t SET v = 1; TRUNCATE t; INSERT INTO t VALUES (5); UPDATE t SET v = 2; TRUNCATE t; INSERT INTO t VALUES (6) => [4,1,0>4,1,1 truncate t +5,_,_ 5,_,_>5,_,2 truncate t +6,_,_]
+        CREATE TABLE n AS SELECT 1 k; INSERT INTO n VALUES (2); TRUNCATE n => [+1 +2 truncate n]
+        ALTER TABLE t ALTER u TYPE INT USING 3; UPDATE t SET v = 1; UPDATE t SET k = 7 => [6,_,_>6,3,_ 6,3,_>6,3,1 6,3,1>7,3,1]
+        ALTER PUBLICATION p SET (publish = 'insert')
+        DELETE FROM t; INSERT INTO t VALUES (7, 1, 1); UPDATE t SET v = 2; UPDATE t SET k = 8; TRUNCATE t => [+7,1,1]",
+    );
+}
+
+#[test]
+fn changes_from_before_a_publication_lead_to_the_committed_rows() {
+    check(
+        "CREATE TABLE t (k INT PRIMARY KEY, v INT); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)",
+        "DELETE FROM t WHERE k = 1; UPDATE t SET v = 1; INSERT INTO t VALUES (4, 1), (5, 1); CREATE PUBLICATION p FOR TABLE t; \
+            INSERT INTO t VALUES (1, 2); UPDATE t SET v = 2 WHERE k IN (2); UPDATE t SET v = 2 WHERE k = 4; DELETE FROM t WHERE k = 5 \
+            => [-1,0 3,0>3,1 +1,2 2,0>2,2 +4,2]",
+    );
+}
+
+/// The number of chunks of change journals that a single node has.
+async fn journal_chunks(scenario: &Scenario) -> usize {
+    let (tree, prefix) =
+        (shard(&scenario.machines.all[0]).transactions().lsm().clone(), StorageId::JOURNAL.0.to_be_bytes());
+    let range = (Bound::Included(prefix.to_vec()), Bound::Excluded(key::prefix_end(&prefix).unwrap()));
+    let (mut cursor, mut chunks) = (tree.cursor(View::at(Timestamp::MAX), range, Direction::Forward), 0);
+    while cursor.next().await.unwrap() {
+        chunks += 1;
+    }
+    chunks
+}
+
+#[test]
+fn a_journal_is_stored_only_if_it_is_needed_and_goes_with_the_old_versions() {
+    with_table_of(Plan { cores: 1, ..plan(1) }, |scenario| async move {
+        let setup = "CREATE TABLE t (k INT PRIMARY KEY, u INT UNIQUE, v INT); CREATE PUBLICATION p FOR TABLE t";
+        let mut subscription = Subscription::after(&scenario, setup).await;
+        for (text, chunks) in [
+            ("INSERT INTO late VALUES (1), (2); DELETE FROM late", 0),
+            ("BEGIN; INSERT INTO late VALUES (1); INSERT INTO t VALUES (1, 1, 1); COMMIT", 0),
+            ("UPDATE t SET v = 2", 0),
+            ("BEGIN; DELETE FROM t WHERE k = 1; SAVEPOINT a; INSERT INTO t VALUES (2); ROLLBACK TO a; COMMIT", 0),
+            ("INSERT INTO t VALUES (1), (2)", 1),
+            ("VACUUM FULL", 1),
+            ("SELECT pg_drop_replication_slot('s')", 1),
+        ] {
+            subscription.run(text).await;
+            assert_eq!(journal_chunks(&scenario).await, chunks, "{text}");
+        }
+        scenario.env.sleep(Duration::from_secs(15)).await;
+        subscription.run("VACUUM").await;
+        assert_eq!(journal_chunks(&scenario).await, 0);
+    });
+}
+
+/// The journal leaves the session's memory, and a rollback cuts it within a block.
+#[test]
+fn a_long_journal_follows_its_savepoints() {
+    with_table_of(plan(1), |scenario| async move {
+        let setup = "CREATE TABLE t (k INT PRIMARY KEY, v TEXT); CREATE PUBLICATION p FOR TABLE t";
+        let mut subscription = Subscription::after(&scenario, setup).await;
+        let text = "BEGIN; INSERT INTO t SELECT n, repeat('a', 400) FROM generate_series(1, 4000) n; SAVEPOINT a;
+            UPDATE t SET v = 'b'; ROLLBACK TO a; UPDATE t SET v = 'c'; SAVEPOINT b; DELETE FROM t; ROLLBACK TO b; COMMIT";
+        subscription.run(text).await;
+        let sent = subscription.round().await.replace(&"a".repeat(400), "a");
+        let mut changes = Vec::from_iter(sent.trim_matches(['[', ']']).split(' ').map(str::to_owned));
+        changes[4000..].sort_by_key(|change| change.split(',').next().unwrap().parse::<u32>().unwrap());
+        let expected = (1..=4000).map(|k| format!("+{k},a")).chain((1..=4000).map(|k| format!("{k},a>{k},c")));
+        assert!(changes == Vec::from_iter(expected), "{} changes", changes.len());
+    });
+}
+
+/// Release 0.4 stores no journal.
+#[test]
+fn without_a_journal_deletes_come_first_and_free_the_unique_values() {
+    check_on(
+        |nodes| Plan { adjust: |it| it.transactions.broken = Some(Broken::StreamsNetChanges), ..plan(nodes) },
         "CREATE TABLE t (k INT PRIMARY KEY, u INT UNIQUE, v INT); CREATE PUBLICATION p FOR ALL TABLES;
         CREATE TABLE e (k INT PRIMARY KEY, name TEXT, state INT); CREATE UNIQUE INDEX ON e (lower(name)) WHERE state > 0;
         CREATE FUNCTION f(n INT) RETURNS INT IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n; END';
@@ -161,7 +261,7 @@ fn schema_changes_send_only_the_rows_that_they_change() {
         "CREATE PUBLICATION p FOR ALL TABLES",
         "CREATE TABLE t AS SELECT 1 k, 1 v => [+1,1]
         ALTER TABLE t ADD PRIMARY KEY (k)
-        INSERT INTO t VALUES (2, 2); TRUNCATE t, late; INSERT INTO t VALUES (3, 3) => [truncate late truncate t +3,3]
+        INSERT INTO t VALUES (2, 2); TRUNCATE t, late; INSERT INTO t VALUES (3, 3) => [+2,2 truncate t truncate late +3,3]
         BEGIN; SAVEPOINT a; TRUNCATE t; ROLLBACK TO a; COMMIT
         ALTER TABLE t ADD c INT DEFAULT 7
         UPDATE t SET v = 4 => [3,3,7>3,4,7]

@@ -288,7 +288,7 @@ impl Cursor {
                     page.samples.extend(self.sample.take());
                 }
                 Event::Closed(position) => (self.position, page.is_caught_up) = (position, true),
-                Event::Truncate(_) | Event::Row { .. } => {
+                Event::Truncate { .. } | Event::Message { .. } | Event::Row { .. } => {
                     return Err(Error::internal("a backup has got a decoded change"));
                 }
             }

@@ -10,6 +10,7 @@
 //! 6. What is older than a deleted range that every snapshot sees goes.
 //! 7. In rules 3 to 5, a storage's later horizon takes the place of the tree's. But one tombstone of the tree's newest commit
 //!    stays until the tree's horizon has passed it: after a restart nothing else would show that the tree has that commit.
+//! 8. A change journal goes when the tree's horizon has passed its commit.
 
 use crate::base::{ids::StorageId, key::split, time::Timestamp};
 use crate::storage::lsm::deleted::Deleted;
@@ -25,6 +26,10 @@ pub enum Verdict {
     /// Keep it, and note that it is undecided.
     KeepOpen(Timestamp),
     Drop,
+}
+
+fn is_journal(key: &[u8]) -> bool {
+    key.starts_with(&StorageId::JOURNAL.0.to_be_bytes())
 }
 
 /// See the module. Horizon and provisional versions are those of the moment the work began: what changes meanwhile must not
@@ -115,6 +120,10 @@ impl Keeper {
             return Verdict::Drop;
         }
         self.last = Some(counts);
+        if counts <= self.horizon && is_journal(key) {
+            self.settled = true;
+            return Verdict::Drop;
+        }
         if counts > self.storage_horizon {
             return Verdict::Keep(counts);
         }
@@ -131,6 +140,7 @@ impl Keeper {
     pub(crate) fn keeps_all(&self, (first, last): (&[u8], &[u8]), (oldest, newest): (Timestamp, Timestamp)) -> bool {
         self.key != first
             && !self.gone.has(first)
+            && !is_journal(first)
             && self.provisional.within(oldest, newest).next().is_none()
             && !self.deleted.iter().any(|range| range.touches(first, last))
     }

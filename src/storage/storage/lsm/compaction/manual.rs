@@ -5,6 +5,7 @@
 
 use super::pick::{Choice, Reason, close_over_older, numbers, overlapping};
 use crate::{
+    base::ids::StorageId,
     error::Result,
     storage::lsm::{
         manifest::edit::{LEVELS, State, TableMeta},
@@ -80,6 +81,7 @@ fn may_have_garbage(state: &State, table: &TableMeta, gone: &Gone) -> bool {
     let properties = &table.properties;
     let has = |storage| properties.storages.contains(storage);
     properties.superseded + properties.tombstones > 0
+        || has(&StorageId::JOURNAL)
         || !table.provisionals().is_empty()
         || state.deleted.iter().any(|range| table.may_have(range))
         || gone.storages.iter().any(has)

@@ -15,7 +15,7 @@
 //! along, so that the younger source always has the newer versions.
 
 use crate::base::time::Timestamp;
-use crate::base::{key, limits::DELETED_RANGES_MAX};
+use crate::base::{ids::StorageId, key, limits::DELETED_RANGES_MAX};
 use crate::storage::lsm::cleanup::DEAD_BYTES_MIN;
 use crate::storage::lsm::manifest::edit::{LEVELS, State, TableMeta};
 use crate::storage::lsm::options::Options;
@@ -362,7 +362,16 @@ fn gains_by_rewriting(state: &State, level: usize, table: &TableMeta, situation:
         (level + 1..LEVELS).all(|deeper| overlapping(state, deeper, table.smallest(), table.largest()).is_empty());
     let tombstones = if is_bottom && level > 0 { properties.tombstones } else { 0 };
     let garbage = properties.superseded + tombstones;
-    level > 0 && is_past(table, situation) && garbage * 2 > properties.entries
+    level > 0 && (is_past(table, situation) && garbage * 2 > properties.entries || has_past_journals(table, situation))
+}
+
+/// Whether a table has change journals that all can go. While the tree is written to, only if it has nothing else.
+fn has_past_journals(table: &TableMeta, situation: &Situation) -> bool {
+    let storages = &table.properties.storages;
+    storages.contains(&StorageId::JOURNAL)
+        && (situation.at_rest || storages.len() == 1)
+        && table.provisionals().is_empty()
+        && newest(table) <= situation.horizon
 }
 
 /// Whether everybody who reads a table sees the newest version of each of its keys, so that older ones can go.

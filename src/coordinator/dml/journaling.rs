@@ -1,0 +1,52 @@
+//! Lists the changes of published tables in the transaction's change journal (`state/transaction/journal`).
+//!
+//! Only the write pipeline and the row programs by key change such tables, because the session must know each row.
+
+use super::pipeline::rows::Row;
+use crate::{
+    base::write::Write,
+    catalog::{Table, publication::may_free_unique},
+    coordinator::state::{
+        connection::Connection,
+        transaction::journal::{entry::RowEntry, needs_old_row, record_row},
+    },
+    error::Result,
+    sql::{
+        modify::Layout,
+        program::{ChangeProgram, change::Action},
+    },
+};
+
+/// A new row, whose own write is the first.
+pub async fn record_insert(connection: &mut Connection, writes: &[Write]) -> Result<()> {
+    match writes.first() {
+        Some(row) => record_row(connection, RowEntry::insert(&row.key), false).await,
+        None => Ok(()),
+    }
+}
+
+/// An updated or deleted row of the pipeline.
+pub async fn record_change(
+    connection: &mut Connection,
+    (table, layout): (&Table, &Layout<'_>),
+    row: &Row,
+) -> Result<()> {
+    let is_update = !row.new.is_empty();
+    let key = (is_update && table.primary_key.is_some()).then(|| layout.row_key(&row.new, 0)).transpose()?;
+    let new_key = is_update.then(|| key.as_deref().unwrap_or(&row.key));
+    let old_row = needs_old_row(connection, &row.key).then(|| layout.encode(&row.old));
+    let frees = is_update && may_free_unique(table, |position| row.old[position] != row.new[position]);
+    record_row(connection, RowEntry { old_key: Some(&row.key), new_key, old_row: old_row.as_deref() }, frees).await
+}
+
+/// Whether a program must leave a row to the pipeline, because its call would not return the old row that the journal needs.
+#[inline]
+pub fn needs_pipeline(connection: &Connection, program: &ChangeProgram, key: &[u8]) -> bool {
+    program.is_published && needs_old_row(connection, key)
+}
+
+/// The row that a program has changed.
+pub async fn record_by_key(connection: &mut Connection, program: &ChangeProgram, key: &[u8]) -> Result<()> {
+    let new_key = (!matches!(program.change.code.action, Action::Delete)).then_some(key);
+    record_row(connection, RowEntry { old_key: Some(key), new_key, old_row: None }, program.frees_published_value).await
+}
