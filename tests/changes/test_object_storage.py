@@ -274,10 +274,9 @@ def passing_faults(place: Place) -> None:
         return Reply(200, body[:-5], {"Content-Length": str(len(body) + 1)})
 
     def alter_upload(request: Request) -> Reply:
-        request.body += b"!"
-        reply = request.forward()
-        assert b"BadDigest" in reply.body
-        return reply
+        request.body = bytes([request.body[0] ^ 1]) + request.body[1:]
+        altered.append(request.forward())
+        return altered[-1]
 
     def store_altered(request: Request) -> Reply:
         request.body += b"!"
@@ -292,7 +291,7 @@ def passing_faults(place: Place) -> None:
     faults["DELETE"] += [lambda _: error(307, "TemporaryRedirect"), lambda _: error(400, "ThrottlingException")]
     faults["GET"] += [lambda _: Reply(502, b"<html>"), lambda _: Reply(429)]
     faults["LIST"] += [lambda it: Reply(200, it.forward().body.split(b"<Contents>")[0][:-1])]
-    lock, hit = threading.Lock(), set[tuple[str, str]]()
+    lock, hit, altered = threading.Lock(), set[tuple[str, str]](), list[Reply]()
 
     def inject(request: Request) -> Reply | None:
         # Every second attempt gets through.
@@ -306,6 +305,7 @@ def passing_faults(place: Place) -> None:
     place.proxy.answer = inject
     place.backup("--keep", 1)
     assert not any(faults.values()) and not place.unused_chunks()
+    assert b"BadDigest" in altered[0].body
 
     def an_hour_ahead(request: Request) -> Reply:
         now, signed = time.time() + 3600, calendar.timegm(time.strptime(request.query["X-Amz-Date"], "%Y%m%dT%H%M%SZ"))
