@@ -185,6 +185,10 @@ def check_retention(servers: Servers, nodes: list[Node]) -> None:
     first.sql(SCHEMA)
     for slot in ("s", "unread", "silent", "left"):
         create_slot(first, slot)
+    # It confirms only what it has saved, and saves every five minutes.
+    follow = ["backup", "backups", "--follow", "--interval", "300", "--http-port", str(first.http_port)]
+    servers.spawn("follow", [servers.binary, *follow]).wait_for_output("following with slot")
+    backup = first.value("SELECT slot_name FROM pg_replication_slots WHERE database IS NULL")
     first.sql("INSERT INTO t VALUES (1)")
     setting = ["setting", "set", "--http-port", str(first.http_port)]
 
@@ -192,9 +196,9 @@ def check_retention(servers: Servers, nodes: list[Node]) -> None:
         assert limit in str(wait_for(f"the loss of {slot}", lambda: of_slot(first, "invalidation", slot)))
 
     def has_lagged() -> object:
-        """Beyond the setting, and the ten seconds that a reader gets in addition."""
-        assert of_slot(first, "state") == "active"
-        return of_slot(first, "lag_seconds > 21")
+        """Beyond the setting, and the ten seconds that a connected reader gets in any case."""
+        assert of_slot(first, "state") == of_slot(first, "state", backup) == "active"
+        return of_slot(first, "lag_seconds > 14", backup)
 
     with reading_without_confirming(last, "s"), reading_without_confirming(last, "left"):
         with closing(Reader(last.url())) as silent:
@@ -205,7 +209,8 @@ def check_retention(servers: Servers, nodes: list[Node]) -> None:
             wait_for_loss("silent", "slot-retention")
         wait_for("a long lag", has_lagged)
     # The time counts from the reader's end, not from its confirmed position.
-    wait_for("the keeper's next round", lambda: of_slot(first, "lag_seconds > 23"))
+    lag = of_slot(first, "lag_seconds")
+    wait_for("the keeper's next round", lambda: of_slot(first, f"lag_seconds > {lag} + 2"))
     with reading_without_confirming(first, "s"):
         wait_for_loss("left", "slot-retention")
         assert of_slot(first, "state") == "active"

@@ -242,6 +242,64 @@ fn a_slot_beyond_a_limit_is_invalid_for_good() {
 }
 
 #[test]
+fn time_spares_a_slot_only_while_its_reader_has_all_changes() {
+    for nodes in [1, 3] {
+        with_table_of(small_plan(1, nodes), |Scenario { env, machines, .. }| async move {
+            let (first, last) = (&machines.all[0], machines.all.last().unwrap());
+            set(first, "slot_retention", Some(20)).await;
+            create(first, "served").await;
+            create(first, "behind").await;
+            let (served, behind) = (acquire(last, "served").await.unwrap(), acquire(last, "behind").await.unwrap());
+            for _ in 0..60 {
+                served.served();
+                pass(&env, 1).await;
+            }
+            assert_eq!(state(behind.check()), Some(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE));
+            served.release().await.unwrap();
+            pass(&env, 10).await;
+            let spared = status(first, "served").await.unwrap();
+            assert!(spared.invalidation.is_none() && spared.lag.as_secs() >= 60, "{spared:?}");
+            pass(&env, 20).await;
+            assert_eq!(invalidation(first, "served").await, Some(Invalidation::TooOld));
+        });
+    }
+}
+
+async fn end_of_stream(machine: &Machine) -> Timestamp {
+    let shard = shard(machine);
+    slots::end_of_stream(shard.kv(), slots::present(shard.kv()).await.unwrap()).await.unwrap()
+}
+
+#[test]
+fn the_end_of_the_stream_moves_only_with_commits_and_never_back() {
+    for nodes in [1, 3] {
+        with_table_of(small_plan(1, nodes), |scenario| async move {
+            let (Scenario { env, machines, .. }, mut last_end) = (&scenario, Timestamp::MIN);
+            let (first, last) = (&machines.all[0], machines.all.last().unwrap());
+            // Its clock samples are commits of the system tablet.
+            set_retention(&scenario, 3600).await;
+            run_on(first, &["CREATE TABLE marks (k INT PRIMARY KEY)"]).await;
+            create(first, "s").await;
+            for (number, machine) in machines.all.iter().enumerate() {
+                let reader = acquire(last, "s").await.unwrap();
+                keep_up(&scenario, &reader, 2).await;
+                run_on(machine, &[format!("INSERT INTO marks VALUES ({number})").as_str()]).await;
+                assert!(end_of_stream(last).await > reader.confirmed().max(last_end));
+                // Long enough for the jobs that follow a start or a new table.
+                keep_up(&scenario, &reader, 90).await;
+                last_end = end_of_stream(first).await;
+                keep_up(&scenario, &reader, 10).await;
+                assert!(end_of_stream(last).await == last_end && last_end <= reader.confirmed());
+                reader.release().await.unwrap();
+                restart_all(&scenario).await;
+                pass(env, 5).await;
+                assert!(end_of_stream(machine).await >= last_end);
+            }
+        });
+    }
+}
+
+#[test]
 fn a_full_disk_invalidates_only_the_slots_that_lag() {
     with_table_of(small_plan(1, 1), |scenario| async move {
         let only = &scenario.machines.all[0];

@@ -151,11 +151,11 @@ impl Keeper {
         let settings = kv.router().topology().settings;
         for slot in slots.iter().filter(|slot| slot.invalidation.is_none()) {
             // A reader that has all changes can take as long as its lease to store that again.
-            let grace =
-                if slot.reader.is_some() && slot.served_millis.is_some() { SILENCE_MAX } else { Duration::ZERO };
+            let is_served = slot.reader.is_some() && slot.served_millis.is_some();
+            let retention = settings.slot_retention().max(if is_served { SILENCE_MAX } else { Duration::ZERO });
             let cause = (slot.invalidation(kv))
                 .or((slot.confirmed.at < horizon).then_some(Invalidation::HistoryLost))
-                .or((slot.neglect(present) > settings.slot_retention() + grace).then_some(Invalidation::TooOld))
+                .or((slot.neglect(present) > retention).then_some(Invalidation::TooOld))
                 .or((slot.retained_bytes(present) > settings.slot_bytes()).then_some(Invalidation::TooLarge));
             if let Some(cause) = cause {
                 invalidate(kv, slot, cause).await?;

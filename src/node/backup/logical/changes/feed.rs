@@ -199,7 +199,8 @@ impl Feeds {
             }
         }
         let is_free = |feed: &Feed| feed.reader == reader || env.now() >= feed.used_at.get() + TAKEOVER_AFTER;
-        let slot = match self.take_if(&name, is_free).filter(|feed| feed.slot.check().is_ok()) {
+        // Another command acquires the slot anew, because a lease learns of an invalidation up to a second late.
+        let slot = match self.take_if(&name, is_free).filter(|it| it.reader == reader && it.slot.check().is_ok()) {
             Some(feed) => feed.slot,
             None => slots::acquire(kv, &name, None, client).await.map_err(lost_if_invalid)?,
         };
