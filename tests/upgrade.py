@@ -183,10 +183,15 @@ class Cluster:
             self.wait_for_answer(node, f"SELECT count(*) FROM pages WHERE body = {body}", ["20"])
 
     def logs_long_values_again(self) -> bool:
-        first, position = self.nodes[0], "SELECT pg_current_wal_lsn() - '0/0'"
-        before = int(first.sql(position) or 0)
+        def logged() -> int:
+            """Of the first node. `pg_stat_wal` would add the padding of the writers' syncs."""
+            metrics = self.nodes[0].get("/cluster/metrics")
+            (own,) = (node for node in metrics["nodes"] if node["node"] == metrics["node"])
+            return sum(core["log_position"] for core in own["cores"])
+
+        before = logged()
         self.check_long_values()
-        return int(first.sql(position) or 0) - before > 20 * 32000
+        return logged() - before > 20 * 32000
 
     def wait_for_answer(self, node: Node, query: str, expected: list[str]) -> None:
         wait_until(f"the right answer to {query}", lambda: (node.sql(query) or "").split() == expected)
@@ -232,6 +237,7 @@ def check_streams(cluster: Cluster) -> None:
     for statement in STREAM_STATEMENTS:
         cluster.insist(first, statement)
     cluster.insist(second, "SELECT pg_replication_slot_advance(slot_name, distdb_stream_position()) FROM pg_replication_slots")
+    cluster.wait_for_answer(first, "SELECT bool_and(restart_lsn < pg_current_wal_lsn()) FROM pg_replication_slots", ["t"])
     cluster.wait_for_answer(second, "SELECT DISTINCT wal_status FROM pg_replication_slots", ["reserved"])
 
 
