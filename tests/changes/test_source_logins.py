@@ -9,6 +9,8 @@ from pathlib import Path
 from servers import HOST, Postgres, Servers, main, postgres_program
 
 SECRET = "s3cret-of-the-source"
+# The locales of the two servers differ.
+ACCEPT = "--accept-differences"
 RULES = """
 host      all postgres  127.0.0.1/32 trust
 host      all anyone    127.0.0.1/32 trust
@@ -67,7 +69,7 @@ class Setup:
         return f"postgresql://{user}@{hosts or self.address}/postgres?{query}"
 
     def check(self, url: str, env: Mapping[str, str] | None, fails: bool) -> str:
-        said = self.servers.distdb("replicate", url, self.node.url(), "--check", env=env, fails=fails)
+        said = self.servers.distdb("replicate", url, self.node.url(), "--check", ACCEPT, env=env, fails=fails)
         assert SECRET not in said, said
         return said
 
@@ -107,7 +109,7 @@ def a_clear_text_password_is_sent_only_over_tls(servers: Servers) -> None:
 def a_renewed_token_is_read_again(servers: Servers) -> None:
     it, file = Setup(servers), servers.folder / "token"
     file.write_text(SECRET)
-    command = ["replicate", it.url("clear", ""), it.node.url(), "--source-password-file", "token"]
+    command = ["replicate", it.url("clear", ""), it.node.url(), ACCEPT, "--source-password-file", "token"]
     follower = servers.spawn("replicate", [servers.binary, *command])
 
     def wait_for_row(number: int) -> None:

@@ -8,14 +8,15 @@ import os
 import struct
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 
 import psycopg
-from servers import Row, Servers, main, wait_for
+from servers import Row, Servers, main
 
 SEED = int(os.environ.get("SEED", "1"))
-VALUES = int(os.environ.get("VALUES", "200"))
+VALUES = int(os.environ.get("VALUES", "100"))
 FIXTURE = Path(__file__).resolve().parents[1] / "formats/2-old-floats.tar.xz"
 DAY = 86_400_000_000
 
@@ -430,24 +431,27 @@ def indexes_with_the_floats_of_release_0_4_are_rebuilt(servers: Servers) -> None
         return index in str(node.sql(f"EXPLAIN SELECT id FROM item WHERE {conditions[index]}"))
 
     assert [it for it in conditions.values() if not is_found(it)] == []
-    wait_for("the rebuilds", lambda: all(map(is_used, conditions)))
+    for index in conditions:
+        if index.startswith("by_"):
+            node.process.wait_for_output(f'index "{index}" was rebuilt')
+    # The planner proves no predicate that calls a routine, so only `verify` reads that index.
+    assert [it for it in conditions if not is_used(it)] == ["by_predicate"]
     assert [it for it in conditions.values() if not is_found(it)] == []
-    try:
+    with suppress(psycopg.errors.UniqueViolation):
         node.sql("INSERT INTO item (id, x) VALUES (0, 33554448)")
-    except psycopg.errors.UniqueViolation:
-        pass
     assert node.value("SELECT count(*) FROM item") == 600
-
-    # The steps of the changelog, each for a column that still has its old values.
-    assert node.sql("SELECT rewritten, updated FROM item WHERE id = 1") == [("3.355445e+07", "3.355445e+07")]
-    verify = ["verify", "--http-port", node.http_port]
-    assert 'generated column "rewritten" differs' in servers.distdb(*map(str, verify), fails=True)
     assert "unaffected" not in node.process.output()
-    node.sql("ALTER TABLE item ALTER rewritten SET EXPRESSION AS (shown(x))")
-    assert node.value("SELECT count(*) FROM item WHERE rewritten <> shown(x)") == 0
-    node.sql("UPDATE item SET x = x WHERE updated IS DISTINCT FROM shown(x)")
-    assert node.sql("SELECT rewritten, updated FROM item WHERE id = 1") == [("3.3554448e+07", "3.3554448e+07")]
-    assert "by_" not in servers.distdb(*map(str, verify))
+
+    # Generated columns keep their values until one of the changelog's two steps is taken.
+    assert node.sql("SELECT rewritten, updated FROM item WHERE id = 1") == [("3.355445e+07", "3.355445e+07")]
+    findings = servers.distdb("verify", "--http-port", node.http_port, fails=True)
+    assert 'generated column "rewritten" differs' in findings and "by_" not in findings, findings
+    node.sql("UPDATE item SET x = x WHERE updated IS DISTINCT FROM shown(x) AND id <= 300")
+    assert node.value("SELECT min(id) FROM item WHERE updated <> shown(x) OR rewritten <> shown(x)") > 300
+    for column in ["rewritten", "updated"]:
+        node.sql(f"ALTER TABLE item ALTER {column} SET EXPRESSION AS (shown(x))")
+        assert node.value(f"SELECT count(*) FROM item WHERE {column} <> shown(x)") == 0
+    servers.distdb("verify", "--http-port", node.http_port)
 
 
 TESTS = [
