@@ -140,8 +140,6 @@ def refusals_leave_no_trace(servers: Servers) -> None:
         CREATE OPERATOR === (function = int4eq, leftarg = int, rightarg = int);
         CREATE RULE quiet AS ON DELETE TO child DO INSTEAD NOTHING;
         CREATE FUNCTION seed() RETURNS void LANGUAGE sql AS 'SELECT setseed(0)';
-        CREATE TYPE span AS (length interval);
-        CREATE TABLE spans (span span, id serial PRIMARY KEY);
         SELECT lo_create(0)""")
     lost = ["table public.shapes", "view public.areas", "the rows of table public.cache", "aggregate public.total"]
     lost += ["the inheritance of", "operator public.===", "rule quiet", "the body of function", "the store of large"]
@@ -152,13 +150,8 @@ def refusals_leave_no_trace(servers: Servers) -> None:
     assert_says(it.refusal(), "--skip-unsupported")
     assert_says(it.run("--check", "--skip-unsupported"), "can be replicated")
     it.assert_no_trace()
-    # No question to the source finds this row, so the copy fails.
-    it.on_source("INSERT INTO spans (span) SELECT ROW(n * interval '1 s')::span FROM generate_series(1, 99) n")
-    it.on_source("INSERT INTO spans VALUES (ROW('infinity'))")
-    assert_says(it.refusal("--skip-unsupported"), "Creating the slot", "cannot copy public.spans")
-    it.assert_no_trace()
     assert_says(it.refusal("--finish"), "no replication")
-    it.on_source("DELETE FROM spans; INSERT INTO child (n) VALUES (3)")
+    it.on_source("INSERT INTO child (n) VALUES (3)")
     follower = it.follow("--skip-unsupported")
     it.on_source("UPDATE shapes SET id = 1; UPDATE t SET n = n + 1")
     it.wait_for_changes(follower)
@@ -296,7 +289,7 @@ def the_manual(servers: Servers) -> None:
         servers,
         "moving-from-postgresql.md",
         {"db1:5432": f"{HOST}:{postgres.pg_port}", "node1:5433": f"{HOST}:{node.pg_port}"},
-        {"DISTDB_PG_PORT": str(node.pg_port)},
+        {"DISTDB_PG_PORT": str(node.pg_port), "OLD": postgres.url("shop"), "NEW": node.url("shop")},
         keeps_running=lambda command: command.startswith("distdb replicate") and command.endswith("shop"),
     )
 

@@ -65,7 +65,7 @@ def settings(servers: Servers) -> None:
     postgres.sql("ALTER ROLE ALL SET transform_null_equals = on; ALTER ROLE web SET plpgsql.variable_conflict = use_column")
     assert_says(it.refusal("--check"), "the setting transform_null_equals", "plpgsql.variable_conflict", ACCEPT)
     postgres.sql("ALTER ROLE ALL RESET transform_null_equals; ALTER ROLE web RESET plpgsql.variable_conflict")
-    # The role that replicates has a value of its own, and may not read the server's files.
+    # The role that replicates has a value of its own, which hides the server's.
     postgres.sql("CREATE ROLE mover LOGIN REPLICATION IN ROLE postgres; ALTER ROLE mover SET timezone = 'Asia/Tokyo'")
     assert_says(Replication(servers, postgres, node, "shop", "mover").refusal("--check"), "role mover or the URL hides")
     move(it)

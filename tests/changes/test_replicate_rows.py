@@ -182,6 +182,29 @@ def changes_that_the_target_refuses(servers: Servers) -> None:
     assert it.on_target(checks) == [(False, "said"), (False, None), (True, None)]
 
 
+def only_the_table_of_a_bad_row_is_copied_again(servers: Servers) -> None:
+    """No question of the check finds an infinite interval within a composite value."""
+    it = Replication(servers, servers.postgres(), servers.node(cores=2), "shop").create(f"""{BUSY};
+        CREATE TYPE span AS (length interval);
+        CREATE TABLE a (id int PRIMARY KEY, span span, note text DEFAULT repeat('x', 500));
+        INSERT INTO a SELECT n, ROW(CASE n WHEN 2000 THEN interval 'infinity' END)::span FROM generate_series(1, 9000) n;
+        CREATE TABLE b (id int PRIMARY KEY CONSTRAINT known REFERENCES a);
+        INSERT INTO b VALUES (1)""")
+    for _ in range(2):
+        assert_says(it.refusal(), "cannot copy public.a: an infinite interval", "only this table again")
+    assert it.on_target("SELECT count(*) FROM b") == [(1,)]
+    with writers(it):
+        it.on_source("UPDATE a SET span = NULL WHERE id = 2000")
+        follower = it.follow()
+        it.on_source("INSERT INTO a VALUES (0, ROW('infinity')); INSERT INTO b VALUES (0)")
+        assert follower.wait() != 0
+        assert_says(follower.output(), "cannot apply a change to public.a", "only this table again")
+        it.on_source("UPDATE a SET span = NULL WHERE id < 9")
+        assert_says(it.run("--compare"), "Copying public.a again", "The tables are equal")
+    assert "carried over" not in it.run("--finish")
+    assert it.on_target("SELECT convalidated FROM pg_constraint WHERE conname = 'known'") == [(True,)]
+
+
 def sequences_after_giving_up(servers: Servers) -> None:
     postgres, node = servers.postgres(), servers.node()
     schema = """
@@ -208,6 +231,7 @@ TESTS = [
     the_check_finds_rows_beyond_limits,
     old_rows_that_break_constraints,
     changes_that_the_target_refuses,
+    only_the_table_of_a_bad_row_is_copied_again,
     sequences_after_giving_up,
 ]
 

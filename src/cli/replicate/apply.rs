@@ -17,6 +17,8 @@ use std::rc::Rc;
 /// The target takes longer rows than messages. So in a change with more text, the long values go through COPY.
 const BOUND_BYTES_MAX: usize = 2 << 20;
 const SHORT_VALUE_BYTES_MAX: usize = 1 << 10;
+const OLD_VALUES: &str = "pg_temp.distdb_old";
+const NEW_VALUES: &str = "pg_temp.distdb_new";
 
 /// A column of the stream.
 struct Column {
@@ -28,7 +30,7 @@ struct Column {
     is_key: bool,
     /// The first column of a B-tree index in the target.
     is_indexed: bool,
-    /// Of the type `bytea` or its array, whose text is twice as long.
+    /// Of the type `bytea`, whose text is twice as long.
     is_binary: bool,
 }
 
@@ -69,26 +71,46 @@ impl<'a> Parameters<'a> {
         let length = |value: &Value| if let Value::Text(text) = value { text.len() } else { 0 };
         let is_long = old.into_iter().flatten().chain(row).map(length).sum::<usize>() > BOUND_BYTES_MAX;
         let staged = |table| Staged { table, columns: Vec::new(), values: Vec::new() };
-        Parameters {
-            bound: Vec::new(),
-            staged: is_long.then(|| ["pg_temp.distdb_old", "pg_temp.distdb_new"].map(staged)),
-        }
+        Parameters { bound: Vec::new(), staged: is_long.then(|| [OLD_VALUES, NEW_VALUES].map(staged)) }
     }
 
-    /// Returns what stands for the value in the statement.
-    fn add(&mut self, image: Image, column: &Column, value: &'a Value) -> Result<String> {
+    /// Returns the placeholder.
+    fn bind(&mut self, value: &'a Value) -> Result<String> {
+        self.bound.push(match value {
+            Value::Null => None,
+            Value::Text(text) => Some(text),
+            Value::Unchanged => return Err(malformed()),
+        });
+        Ok(format!("${}", self.bound.len()))
+    }
+
+    /// Returns the column of the temporary table, if the value must go there.
+    fn stage(&mut self, image: Image, column: &Column, value: &'a Value) -> Result<Option<String>> {
         match (value, &mut self.staged) {
             (Value::Text(text), Some(staged)) if text.len() > SHORT_VALUE_BYTES_MAX => {
                 let staged = &mut staged[image as usize];
+                let name = format!("distdb_value_{}", staged.values.len());
                 staged.values.push(Some(str::from_utf8(text).map_err(|_| malformed())?));
-                staged.columns.push(format!("c{} {}", staged.values.len(), column.type_name));
-                return Ok(format!("(SELECT c{} FROM {})", staged.values.len(), staged.table));
+                staged.columns.push(format!("{name} {}", column.type_name));
+                Ok(Some(name))
             }
-            (Value::Text(text), _) => self.bound.push(Some(text)),
-            (Value::Null, _) => self.bound.push(None),
-            (Value::Unchanged, _) => return Err(malformed()),
+            _ => Ok(None),
         }
-        Ok(format!("${}", self.bound.len()))
+    }
+
+    /// Returns what stands for a value of the new row.
+    fn add(&mut self, column: &Column, value: &'a Value) -> Result<String> {
+        match self.stage(Image::New, column, value)? {
+            Some(name) => Ok(name),
+            None if self.staged.is_some() => Ok(format!("{}::{}", self.bind(value)?, column.type_name)),
+            None => self.bind(value),
+        }
+    }
+
+    /// The FROM clause for the new row's staged values, or nothing. As a subquery they would have to fit the statement's memory.
+    fn source(&self) -> String {
+        let is_used = self.staged.as_ref().is_some_and(|staged| !staged[Image::New as usize].values.is_empty());
+        if is_used { format!(" FROM (SELECT * FROM {NEW_VALUES}) distdb_new") } else { String::new() }
     }
 
     fn send(&self, sql: &str, table: &Rc<str>, pipeline: &mut Pipeline, stream: &mut Stream) -> Result<()> {
@@ -122,7 +144,7 @@ impl Mapping {
             "SELECT attname, format_type(atttypid, atttypmod), \
              attnum IN (SELECT unnest(conkey) FROM pg_constraint WHERE conrelid = {oid} AND contype = 'p' AND NOT condeferrable), \
              attnum IN (SELECT indkey[0] FROM pg_index WHERE indrelid = {oid} AND pg_get_indexdef(indexrelid) ~ ' USING btree '), \
-             atttypid IN (SELECT oid FROM pg_type WHERE 'bytea'::regtype IN (oid, typelem, typbasetype)) \
+             atttypid IN (SELECT oid FROM pg_type WHERE 'bytea'::regtype IN (oid, typbasetype)) \
              FROM pg_attribute WHERE attrelid = {oid} AND attnum > 0 AND NOT attisdropped"
         ))?;
         let primary =
@@ -163,13 +185,14 @@ impl Mapping {
                     // An assignment to the key would take the slower path of a row that moves.
                     let stays = *value == Value::Unchanged || column.is_key && value == before;
                     if !stays && !column.is_generated {
-                        assignments.push(format!("{} = {}", column.name, parameters.add(Image::New, column, value)?));
+                        assignments.push(format!("{} = {}", column.name, parameters.add(column, value)?));
                     }
                 }
                 if assignments.is_empty() {
                     return Ok(());
                 }
-                format!("UPDATE {target} SET {} WHERE {}", assignments.join(", "), self.condition(old, parameters)?)
+                let (assignments, from) = (assignments.join(", "), parameters.source());
+                format!("UPDATE {target} SET {assignments}{from} WHERE {}", self.condition(old, parameters)?)
             }
         };
         parameters.send(&sql, target, pipeline, stream)
@@ -183,11 +206,13 @@ impl Mapping {
         let (mut names, mut values) = (Vec::new(), Vec::new());
         for (column, value) in self.pairs(row)?.filter(|(column, _)| !column.is_generated) {
             names.push(column.name.as_str());
-            values.push(parameters.add(Image::New, column, value)?);
+            values.push(parameters.add(column, value)?);
         }
-        Ok(match names.is_empty() {
-            true => format!("INSERT INTO {} DEFAULT VALUES", self.target),
-            false => format!("INSERT INTO {} ({}) VALUES ({})", self.target, names.join(", "), values.join(", ")),
+        let (target, names, values) = (&self.target, names.join(", "), values.join(", "));
+        Ok(match parameters.source().as_str() {
+            _ if names.is_empty() => format!("INSERT INTO {target} DEFAULT VALUES"),
+            "" => format!("INSERT INTO {target} ({names}) VALUES ({values})"),
+            from => format!("INSERT INTO {target} ({names}) SELECT {values}{from}"),
         })
     }
 
@@ -195,25 +220,26 @@ impl Mapping {
     fn condition<'a>(&self, row: &'a [Value], parameters: &mut Parameters<'a>) -> Result<String> {
         let mut terms = Vec::new();
         for (column, value) in self.pairs(row)?.filter(|(column, _)| column.is_key) {
-            terms.push(format!(
-                "{} = {}::{}",
-                column.name,
-                parameters.add(Image::Old, column, value)?,
-                column.type_name
-            ));
+            terms.push(format!("{} = {}::{}", column.name, parameters.bind(value)?, column.type_name));
         }
         if !terms.is_empty() {
             terms.extend(self.bound.iter().map(|bound| format!("({bound})")));
             return Ok(terms.join(" AND "));
         }
         for (column, value) in self.pairs(row)?.filter(|(column, _)| !column.is_generated) {
-            let (name, typed) =
-                (&column.name, format!("{}::{}", parameters.add(Image::Old, column, value)?, column.type_name));
+            // Some types have no equality, and that of others takes 1.0 for 1.00.
+            let (name, cast) = (&column.name, if column.is_binary { "" } else { "::text" });
+            if let Some(staged) = parameters.stage(Image::Old, column, value)? {
+                let hash = if column.is_binary { "sha256" } else { "md5" };
+                terms.push(format!(
+                    "pg_catalog.{hash}({name}{cast}) = (SELECT pg_catalog.{hash}({staged}{cast}) FROM {OLD_VALUES})"
+                ));
+                continue;
+            }
+            let typed = format!("{}::{}", parameters.bind(value)?, column.type_name);
             if column.is_indexed && *value != Value::Null {
                 terms.push(format!("{name} = {typed}"));
             }
-            // Some types have no equality, and that of others takes 1.0 for 1.00.
-            let cast = if column.is_binary { "" } else { "::text" };
             terms.push(format!("({name}{cast} IS NOT DISTINCT FROM {typed}{cast})"));
         }
         let same = if terms.is_empty() { "true".to_owned() } else { terms.join(" AND ") };

@@ -5,15 +5,15 @@
 use super::{
     during, finish,
     plan::Plan,
-    postponed,
+    postponed, refusal,
     schema::{self, Copied, Kind, Table},
     servers::{Servers, Source},
-    slot,
+    set_aside, slot,
     state::{List, Phase, State, overtaken_if_duplicate},
-    tell, values,
+    tell, trial, values,
 };
 use crate::{
-    Result,
+    Error, Result,
     cli::{
         pg::{Connection, Event},
         progress,
@@ -41,7 +41,8 @@ const SUSPENSIONS: &str = "\
 pub const EXPIRING_TABLES: &str =
     "SELECT oid::regclass FROM pg_class WHERE EXISTS (SELECT FROM unnest(reloptions) o WHERE o LIKE 'ttl=%')";
 
-pub fn copy(servers: &Servers, source: &mut Source, plan: &Plan, state: &State) -> Result<()> {
+/// Returns why the first table was set aside, if one was. The copy is committed all the same.
+pub fn copy(servers: &Servers, source: &mut Source, plan: &Plan, state: &State) -> Result<Option<Error>> {
     // A session of its own, because the items change settings and an error may leave it within COPY.
     let target = &mut servers.target()?;
     let state = state.begin(target)?;
@@ -63,6 +64,7 @@ pub fn copy(servers: &Servers, source: &mut Source, plan: &Plan, state: &State) 
     Copied::load(source, target, &state)?;
     let mut left = BTreeMap::from_iter(plan.tables.iter().map(|table| (&table.name, table)));
     let (mut meter, mut rows) = (Meter::new("copying", source, &plan.tables)?, 0);
+    let mut first_refusal = None;
     for item in &plan.trial.items {
         if matches!(item.kind, Kind::Define | Kind::Prepare | Kind::Setting) {
             meter.bar.set_message(if left.is_empty() { "building indexes and constraints" } else { "copying" });
@@ -72,8 +74,18 @@ pub fn copy(servers: &Servers, source: &mut Source, plan: &Plan, state: &State) 
         } else if item.kind == Kind::Rows
             && let Some(table) = left.remove(&item.text)
         {
-            rows += copy_rows(&mut snapshot, target, table, &mut meter)
-                .map_err(during(format!("cannot copy {}", table.name)))?;
+            match trial::attempt(target, |target| copy_rows(&mut snapshot, target, table, &mut meter))? {
+                Ok(count) => rows += count,
+                Err(error) => {
+                    let error = during(format!("cannot copy {}", table.name))(error);
+                    if !set_aside::is_cause(&error) {
+                        return Err(error);
+                    }
+                    tell(format!("warning: {}; going on with the other tables", error.message()));
+                    List::SET_ASIDE.store(target, [&table.target])?;
+                    first_refusal.get_or_insert(error.with_hint(set_aside::HINT));
+                }
+            }
             if left.is_empty() {
                 // The source need not keep its snapshot and locks while the target builds indexes.
                 snapshot.query("COMMIT")?;
@@ -84,7 +96,7 @@ pub fn copy(servers: &Servers, source: &mut Source, plan: &Plan, state: &State) 
     state.commit(target)?;
     meter.bar.finish_and_clear();
     tell(format!("Copied {rows} rows."));
-    Ok(())
+    Ok(first_refusal)
 }
 
 fn suspend(target: &mut Connection) -> Result<()> {
@@ -97,19 +109,35 @@ fn suspend(target: &mut Connection) -> Result<()> {
     List::AT_END.store(target, suspensions.iter().map(|[_, on]| on))
 }
 
-/// Returns the number of rows.
-fn copy_rows(snapshot: &mut Connection, target: &mut Connection, table: &Table, meter: &mut Meter) -> Result<usize> {
+/// Returns the number of rows. If the target refuses one, both sessions stay usable.
+pub fn copy_rows(
+    snapshot: &mut Connection,
+    target: &mut Connection,
+    table: &Table,
+    meter: &mut Meter,
+) -> Result<usize> {
     let columns = table.column_list();
     begin_load(target, &format!("{} {columns}", table.target))?;
     snapshot.start(&format!("COPY {} {columns} TO STDOUT", table.name))?;
     let (mut chunk, mut rows, mut is_complete) = (Vec::new(), 0, false);
     while !is_complete {
-        match next_data(snapshot)? {
-            Some(data) => chunk.extend_from_slice(&data),
-            None => is_complete = true,
+        match next_data(snapshot) {
+            Ok(Some(data)) => chunk.extend_from_slice(&data),
+            Ok(None) => is_complete = true,
+            Err(error) => {
+                target.copy_end(Some("the source failed"))?;
+                let _ = target.finish();
+                // The snapshot is lost, so no other table can be copied.
+                return Err(if set_aside::is_cause(&error) { refusal(error.message()) } else { error });
+            }
         }
         if is_complete || chunk.len() >= CHUNK_BYTES {
-            send(target, &chunk, || Ok(()))?;
+            if let Err(error) = send(target, &chunk, || Ok(())) {
+                if !is_complete && set_aside::is_cause(&error) {
+                    snapshot.finish()?;
+                }
+                return Err(error);
+            }
             rows += memchr::memchr_iter(b'\n', &chunk).count();
             meter.advance(table, chunk.len());
             chunk.clear();

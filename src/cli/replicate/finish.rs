@@ -9,7 +9,7 @@ use super::{
     sequences,
     servers::{Servers, Source},
     slot,
-    state::{List, Phase, State, overtaken},
+    state::{List, Phase, State},
     tell,
     trial::try_statement,
     value, values,
@@ -87,6 +87,9 @@ fn end(target: &mut Connection, ended: State, may_lose_constraints: bool) -> Res
     for loss in List::LOSSES.load(target)? {
         tell(format!("was not carried over: {loss}"));
     }
+    for table in List::SET_ASIDE.load(target)? {
+        tell(format!("was not carried over: some rows of table {table}"));
+    }
     for difference in List::DIFFERENCES.load(target)? {
         tell(format!("changes answers: {difference}"));
     }
@@ -100,7 +103,7 @@ fn end(target: &mut Connection, ended: State, may_lose_constraints: bool) -> Res
 /// Waits until the target has reached a position. Without a follower, it applies the changes itself.
 pub fn catch_up(servers: &Servers, source: &mut Source, target: &mut Connection, until: Until) -> Result<State> {
     loop {
-        let state = State::load(target)?.filter(|state| state.phase == Phase::Following).ok_or_else(overtaken)?;
+        let state = State::following(target)?;
         if until.goal().is_some_and(|goal| state.position >= goal) {
             return Ok(state);
         } else if slot::is_active(source, &state.slot)? {

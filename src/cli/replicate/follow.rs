@@ -11,8 +11,9 @@ use super::{
     postponed, refusal,
     schema::{self, Copied, Table},
     servers::{SILENCE_MAX, Servers, Source},
+    set_aside,
     slot::{self, Stream},
-    state::{self, Phase, State},
+    state::{self, List, State},
     tell,
 };
 use crate::{Result, base::sqlstate::SqlState, cli::pg::Connection};
@@ -66,17 +67,21 @@ pub fn follow(servers: &Servers, until: Until) -> Result<()> {
     loop {
         match follow_once(servers, until) {
             Err(error) if postponed::make_way(servers, &error)? => {}
-            outcome => return outcome,
+            outcome => return outcome.or_else(|error| set_aside::after(servers, error)),
         }
     }
 }
 
 fn follow_once(servers: &Servers, until: Until) -> Result<()> {
     let (mut target, mut source) = (servers.target()?, servers.source()?);
-    if !matches!(until, Until::Exactly(_)) {
+    let mut passed_over = Vec::new();
+    if let Until::Exactly(_) = until {
+        passed_over = List::SET_ASIDE.load(&mut target)?;
+    } else {
         target.query(&format!("SELECT pg_advisory_xact_lock_shared({TAKEOVER})"))?;
+        set_aside::copy_again(servers, &mut source, &mut target)?;
     }
-    let state = State::load(&mut target)?.filter(|it| it.phase == Phase::Following).ok_or_else(state::overtaken)?;
+    let state = State::following(&mut target)?;
     let stream = Stream::open(servers, &state)?;
     // No other reader can confirm a position from here on.
     let confirmed = slot::confirmed(&mut source, &state.slot)?;
@@ -100,6 +105,7 @@ fn follow_once(servers: &Servers, until: Until) -> Result<()> {
         is_within_transaction: false,
         batch: None,
         until,
+        passed_over,
         state,
         copied,
     };
@@ -123,13 +129,16 @@ struct Follower {
     /// As the target has committed it.
     state: State,
     copied: Copied,
-    mappings: BTreeMap<u32, Mapping>,
+    /// `None` for a table that is passed over.
+    mappings: BTreeMap<u32, Option<Mapping>>,
     /// All transactions up to here are committed or in the batch.
     received: Lsn,
     /// Between a Begin and a Commit of the source.
     is_within_transaction: bool,
     batch: Option<Batch>,
     until: Until,
+    /// The tables of the target that will be copied again.
+    passed_over: Vec<String>,
 }
 
 impl Follower {
@@ -196,11 +205,13 @@ impl Follower {
                 let table = self.copied.tables.iter().find(|table| table.oid == relation.oid);
                 let table = table.ok_or_else(|| schema::changed(&format!("table {} was published", relation.name)))?;
                 let mapping = Mapping::new(&relation, table, self.pipeline.flush(&mut self.stream)?)?;
-                self.mappings.insert(relation.oid, mapping);
+                self.mappings.insert(relation.oid, (!self.passed_over.contains(&table.target)).then_some(mapping));
             }
             (Message::Row(oid, change), true) => {
                 self.batch()?.changes += 1;
-                self.mappings.get(&oid).ok_or_else(malformed)?.apply(&change, &mut self.pipeline, &mut self.stream)?;
+                if let Some(mapping) = self.mappings.get(&oid).ok_or_else(malformed)? {
+                    mapping.apply(&change, &mut self.pipeline, &mut self.stream)?;
+                }
             }
             (Message::Truncate(oids), true) => self.truncate(&oids, source)?,
             _ => return Err(malformed()),

@@ -19,6 +19,7 @@ mod samples;
 mod schema;
 mod sequences;
 mod servers;
+mod set_aside;
 mod slot;
 mod state;
 mod trial;
@@ -245,7 +246,7 @@ impl Run {
                 tell(format!("warning: {}; run this command with --abandon", error.message()));
             }
         }
-        outcome
+        outcome?.map_or(Ok(()), Err)
     }
 
     /// The state goes last, because it names the slot.

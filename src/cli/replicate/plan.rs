@@ -47,6 +47,9 @@ impl Plan {
         for note in schema.items.iter().filter(|item| item.kind == Kind::Note) {
             tell(format!("note: {}: {}", note.object, note.text));
         }
+        for setting in trial.items.iter().filter(|item| item.kind == Kind::Setting) {
+            tell(format!("note: {}: the target's database stores the source's value", setting.object));
+        }
         let publications = format!("SELECT pubname FROM pg_publication WHERE pubname !~ '^{SCHEMA}_' ORDER BY 1");
         for name in values(&mut source.connection, &publications)? {
             tell(format!("note: publication {name}: it stays with the source, like the slots of its readers"));

@@ -7,7 +7,7 @@ use super::{
     during,
     schema::Item,
     servers::Servers,
-    state::{List, Phase, State, overtaken},
+    state::{List, State},
     tell,
     trial::try_statement,
 };
@@ -19,7 +19,7 @@ use crate::{
 
 /// Two texts that show the cause in an error, and the object, the statement that drops it, and those that bring it back.
 const OBSTACLES: &str = "\
-    SELECT CASE WHEN conrelid = 0 THEN ' for domain ' ELSE format('change to %s: new row ', conrelid::regclass) END, \
+    SELECT CASE WHEN conrelid = 0 THEN ' for domain ' ELSE format(' %s: new row ', conrelid::regclass) END, \
         format('%s violates check constraint \"%s\"', quote_ident(typname), conname), format('constraint %I on %s', conname, holder), \
         format('ALTER %s DROP CONSTRAINT %I', altered, conname), \
         format('ALTER %s ADD CONSTRAINT %I %s', altered, conname, pg_get_constraintdef(c.oid)), \
@@ -28,7 +28,7 @@ const OBSTACLES: &str = "\
         LATERAL (SELECT CASE WHEN conrelid = 0 THEN 'domain ' || contypid::regtype::text ELSE conrelid::regclass::text END) h (holder), \
         LATERAL (SELECT CASE WHEN conrelid = 0 THEN holder ELSE 'TABLE ' || holder END) a (altered) \
     WHERE contype = 'c' \
-    UNION ALL SELECT format('change to %s: ', indrelid::regclass), format('index \"%s\"', relname), \
+    UNION ALL SELECT format(' %s: key of ', indrelid::regclass), format('index \"%s\"', relname), \
         coalesce('constraint ' || quote_ident(conname) || ' on ' || indrelid::regclass::text, 'index ' || indexrelid::regclass::text), \
         coalesce(format('ALTER TABLE %s DROP CONSTRAINT ', indrelid::regclass) || quote_ident(conname), \
             'DROP INDEX ' || indexrelid::regclass::text), \
@@ -59,7 +59,11 @@ fn create(target: &mut Connection, object: &str, statement: &str) -> Result<Opti
     let Some(why) = try_statement(target, statement)? else { return Ok(None) };
     let has_validation =
         is_constraint(statement) && (statement.contains(" CHECK (") || statement.contains(" FOREIGN KEY ("));
-    if !has_validation || try_statement(target, &format!("{statement} NOT VALID"))?.is_some() {
+    // The rows that a foreign key misses may be still to come.
+    if !has_validation
+        || !List::SET_ASIDE.load(target)?.is_empty()
+        || try_statement(target, &format!("{statement} NOT VALID"))?.is_some()
+    {
         return Ok(Some(why));
     }
     tell(format!("note: {object} is NOT VALID in the target, so it holds for new rows only: {why}"));
@@ -82,8 +86,7 @@ pub fn make_way(servers: &Servers, error: &Error) -> Result<bool> {
         return Ok(false);
     }
     let target = &mut servers.target()?;
-    let state = State::load(target)?.filter(|state| state.phase == Phase::Following).ok_or_else(overtaken)?;
-    let state = state.begin(target)?;
+    let state = State::following(target)?.begin(target)?;
     // The detail of a violated check has the row's values.
     let detail = error.detail().filter(|_| error.state() != SqlState::CHECK_VIOLATION).unwrap_or_default();
     let said = printable(&format!("{} {detail}", error.message()));

@@ -6,9 +6,10 @@
 use super::{
     Options, compare, finish,
     follow::{self, Until},
+    pgoutput::Lsn,
     postponed, refusal,
-    schema::Copied,
-    servers::Servers,
+    schema::{Copied, Table},
+    servers::{Servers, Source},
     slot,
     state::{State, overtaken},
     tell,
@@ -25,20 +26,15 @@ pub fn compare(servers: &Servers, target: &mut Connection, state: &State, option
     let now = source.position()?;
     finish::catch_up(servers, source, target, Until::After(now))?;
     follow::take_over(target)?;
-    let (position, mut snapshot) = slot::snapshot(servers, source, &state.slot, &copied.tables)?;
-    finish::catch_up(servers, source, target, Until::Exactly(position))?;
+    let (position, mut snapshot) = meet(servers, source, target, state, &copied.tables)?;
     target.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ")?;
-    let is_there = |target: &mut Connection| State::load(target).map(|it| it.is_some_and(|it| it.position == position));
-    if !is_there(target)? {
-        return Err(refusal("another command has moved the target beyond the source's snapshot")
-            .with_hint("Follow the source with this release of distdb replicate."));
-    }
+    require_position(&State::following(target)?, position)?;
     follow::hand_back(target)?;
     tell(format!("Comparing {} tables at {position}.", copied.tables.len()));
     snapshot.query(&source.set_search_path)?;
     let differences = compare::differences(source, Some(&mut snapshot), target, &copied.tables)?;
     // A snapshot can move when a table is emptied.
-    if !is_there(target)? {
+    if State::following(target)?.position != position {
         return Err(overtaken());
     }
     drop(snapshot);
@@ -50,4 +46,25 @@ pub fn compare(servers: &Servers, target: &mut Connection, state: &State, option
         target.query("ROLLBACK")?;
     }
     Ok(())
+}
+
+/// Takes a snapshot of some tables of the source, and brings the target to its position. The caller has taken the stream over.
+pub fn meet(
+    servers: &Servers,
+    source: &mut Source,
+    target: &mut Connection,
+    state: &State,
+    tables: &[Table],
+) -> Result<(Lsn, Connection)> {
+    let (position, snapshot) = slot::snapshot(servers, source, &state.slot, tables)?;
+    finish::catch_up(servers, source, target, Until::Exactly(position))?;
+    Ok((position, snapshot))
+}
+
+pub fn require_position(state: &State, position: Lsn) -> Result<()> {
+    if state.position == position {
+        return Ok(());
+    }
+    Err(refusal("another command has moved the target beyond the source's snapshot")
+        .with_hint("Follow the source with this release of distdb replicate."))
 }

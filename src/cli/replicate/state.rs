@@ -97,6 +97,11 @@ impl State {
         Ok(Some(State { slot, source, phase, position, changes, has_owners: has_owners == "t" }))
     }
 
+    /// Fails unless the copy is complete and the replication goes on.
+    pub fn following(target: &mut Connection) -> Result<State> {
+        State::load(target)?.filter(|state| state.phase == Phase::Following).ok_or_else(overtaken)
+    }
+
     /// Commits the slot's name before the source gets it, so that no kill leaves a slot that the command cannot find.
     pub fn create(target: &mut Connection, source: &str) -> Result<State> {
         target
@@ -154,6 +159,8 @@ impl List {
     pub const RECOMPUTED: List = List("recomputed");
     /// In turns, an object that the rows did not fit and the statement that creates it.
     pub const POSTPONED: List = List("postponed");
+    /// The tables of the target that must be copied again.
+    pub const SET_ASIDE: List = List("set aside");
 
     /// Appends entries, within a transaction that has locked the state.
     pub fn store<'a>(self, target: &mut Connection, entries: impl IntoIterator<Item = &'a String>) -> Result<()> {
@@ -164,6 +171,10 @@ impl List {
             target.query(&format!("INSERT INTO distdb_replicate.lists VALUES {}", rows.join(", ")))?;
         }
         Ok(())
+    }
+
+    pub fn clear(self, target: &mut Connection) -> Result<()> {
+        target.query(&format!("DELETE FROM distdb_replicate.lists WHERE list = '{}'", self.0)).map(drop)
     }
 
     pub fn load(self, target: &mut Connection) -> Result<Vec<String>> {

@@ -8,7 +8,7 @@ use super::{
     servers::Source,
 };
 use crate::{
-    Error, Result,
+    Result,
     cli::{pg::Connection, progress},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,15 +77,17 @@ impl Trial {
 
 /// Runs statements within a transaction, which survives their refusal. Returns the reason for that.
 pub fn try_statement(target: &mut Connection, sql: &str) -> Result<Option<String>> {
-    let outcome = in_savepoint(target, "RELEASE trial", |target| target.query(sql))?;
+    let outcome = attempt(target, |target| target.query(sql))?;
     Ok(outcome.err().map(|error| error.message().to_owned()))
 }
 
-/// Does work within a transaction, and undoes it. The inner error is the target's refusal.
-pub fn tentatively<T>(
-    target: &mut Connection,
-    work: impl FnOnce(&mut Connection) -> Result<T>,
-) -> Result<std::result::Result<T, Error>> {
+/// Does work within a transaction, which survives a refusal. That is the inner error.
+pub fn attempt<T>(target: &mut Connection, work: impl FnOnce(&mut Connection) -> Result<T>) -> Result<Result<T>> {
+    in_savepoint(target, "RELEASE trial", work)
+}
+
+/// The same, and undoes the work.
+pub fn tentatively<T>(target: &mut Connection, work: impl FnOnce(&mut Connection) -> Result<T>) -> Result<Result<T>> {
     in_savepoint(target, UNDO, work)
 }
 
@@ -95,7 +97,7 @@ fn in_savepoint<T>(
     target: &mut Connection,
     on_success: &str,
     work: impl FnOnce(&mut Connection) -> Result<T>,
-) -> Result<std::result::Result<T, Error>> {
+) -> Result<Result<T>> {
     target.query("SAVEPOINT trial")?;
     match work(target) {
         Err(error) if is_transient(&error) => Err(error),

@@ -100,16 +100,18 @@ fn server_items(
 ) -> Result<Vec<Item>> {
     let (mut theirs, mut ours) = servers.plain_sessions()?;
     let (user, database) = (value(&mut theirs, "SELECT session_user")?, identifier(&source.target_database));
-    let from_url = values(&mut theirs, "SELECT lower(name) FROM pg_catalog.pg_settings WHERE source = 'client'")?;
+    let mut from_url = values(&mut theirs, "SELECT lower(name) FROM pg_catalog.pg_settings WHERE source = 'client'")?;
+    // In distdb, stored values have that source too.
+    from_url.retain(|_| source.postgres_version.is_some());
     let users = format!("SELECT rolname FROM pg_roles r WHERE {IS_USER} AND (NOT rolsuper OR rolname = session_user)");
     let (users, in_target) = (values(&mut source.connection, &users)?, self::stored(&mut ours)?);
-    let (mut items, mut carried) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
     for name in names {
         let stored_for = |role: &str| stored.iter().find(|it| it.role == role && it.name == *name);
         let current = format!("SELECT pg_catalog.current_setting({}, true)", literal(name));
         let wanted = match stored_for(&user).is_some() || from_url.contains(name) {
             false => theirs.query(&current)?.into_iter().flatten().next().flatten(),
-            true => match stored_for("").map(|it| it.value.clone()).or(configured(source, name)?) {
+            true => match stored_for("").map(|it| it.value.clone()) {
                 // A custom setting need not have a value.
                 None if !name.contains('.') && users.iter().any(|role| stored_for(role).is_none()) => {
                     let why =
@@ -126,25 +128,9 @@ fn server_items(
             && (is_hidden || value(&mut ours, &current)? != wanted)
         {
             items.push(item(Kind::Setting, &database, "", name, &wanted));
-            carried.push(name.as_str());
         }
     }
-    if !carried.is_empty() {
-        let text = "the target's database stores the values of the source's server";
-        items.push(Item::new(PHASE, Kind::Note, &format!("settings {}", carried.join(", ")), text));
-    }
     Ok(items)
-}
-
-/// The value in the files of PostgreSQL, or else its default. `None` if the role may not read the files.
-fn configured(source: &mut Source, name: &str) -> Result<Option<String>> {
-    let query = format!(
-        "SELECT coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = {0} ORDER BY seqno DESC LIMIT 1), \
-         (SELECT boot_val FROM pg_settings WHERE lower(name) = {0}))",
-        literal(name)
-    );
-    let rows = samples::ask(source, &query)?.filter(|_| source.postgres_version.is_some());
-    Ok(rows.into_iter().flatten().flatten().next().flatten())
 }
 
 /// `role` is empty for all roles.

@@ -345,6 +345,11 @@ items (phase, place, kind, object, holder, text) AS (
         'the tables become independent'
     FROM relations r JOIN pg_inherits ON inhrelid = r.oid WHERE NOT relispartition
     UNION ALL
+    SELECT 10, r.oid, 'difference', format('column %s.%I', name, attname), label,
+        'distdb has no arrays of this type, so only NULL can be copied'
+    FROM relations r JOIN columns ON attrelid = r.oid
+    WHERE relkind IN ('r', 'p') AND NOT relispartition AND atttypid IN ('int2vector[]'::regtype, 'oidvector[]'::regtype)
+    UNION ALL
     SELECT 10, oid, 'note', label, '', 'it no longer follows the type ' || reloftype::regtype FROM relations WHERE reloftype <> 0
 )
 SELECT phase, kind, object, holder, text FROM items ORDER BY phase, place, object COLLATE "C"
