@@ -45,7 +45,15 @@ CHANGES = [
     "INSERT INTO part VALUES (1, 'secret', 'shown'), (-1, 'filtered', 'out')",
     "INSERT INTO late VALUES (1, '{sad}')",
     "INSERT INTO whole VALUES (2, 'c')",
-    "TRUNCATE whole",
+    "INSERT INTO whole VALUES (3, 'd'); TRUNCATE whole",
+    "INSERT INTO t VALUES (9, 'a'); INSERT INTO t VALUES (8, 'b'); UPDATE t SET v = 'c' WHERE id = 9; DELETE FROM t WHERE id = 8",
+    "UPDATE t SET id = 7 WHERE id = 9",
+    "DELETE FROM t WHERE id = 7; INSERT INTO t VALUES (7, 'again')",
+    "BEGIN; SAVEPOINT s; UPDATE t SET v = 'undone' WHERE id = 7; ROLLBACK TO s; DELETE FROM t WHERE id = 7; COMMIT",
+    "INSERT INTO coded VALUES (1, 'a', 1); UPDATE coded SET id = 2; UPDATE coded SET code = 'b'; DELETE FROM coded",
+    "INSERT INTO part VALUES (3, '', 'in'); UPDATE part SET id = -3 WHERE id = 3",
+    r"INSERT INTO sized VALUES (2); SELECT pg_logical_emit_message(true, 'é', '\x00ff'::bytea); DELETE FROM sized",
+    "SELECT pg_logical_emit_message(false, 'now', '', true)",
 ]
 SCHEMA_CHANGES = [
     "ALTER TABLE t ADD COLUMN w varchar(7) DEFAULT 'w', DROP COLUMN v",
@@ -76,6 +84,8 @@ def comparable(messages: list[Message]) -> list[tuple[str, bytes]]:
             if described.get(oid) == body:
                 continue
             described[oid] = body
+        if message.kind == "M":
+            body = body[:1] + body[9:]
         for number, known in enumerate(described):
             body = body.replace(known, b"<%d>" % number)
         result.append((message.kind, bytes(len(message.body)) if message.kind in "BC" else body))
@@ -105,6 +115,7 @@ def check_messages(node: Node, postgres: Postgres) -> None:
         for our, their in zip(ours, theirs, strict=True):
             assert our == their, f"distdb sent\n{our}\nand PostgreSQL\n{their}"
     assert {kind for kind, _ in streams[0]} == set("BCRYIUDT")
+    assert [kind for kind, _ in streams[1]].count("M") == 2
     assert streams[0] != streams[-1], "the control: the comparison tells text from binary"
 
 

@@ -181,6 +181,23 @@ def check_surplus(node: Node, other: Node) -> None:
     reader.stop()
 
 
+def check_repeats(node: Node, other: Node) -> None:
+    """Each change of a row, and each logical message, has a position of its own, which is the same on every node."""
+    node.sql("SELECT pg_replication_slot_advance('s', distdb_stream_position())")
+    node.sql("""INSERT INTO t VALUES (21); SELECT pg_logical_emit_message(true, 'app', 'sent');
+        UPDATE t SET id = 20 WHERE id = 21; DELETE FROM t WHERE id = 20""")
+    node.sql("BEGIN; SELECT pg_logical_emit_message(false, 'app', 'also sent'); ROLLBACK")
+    end, streams = present(node), []
+    for source, options in (node, ", messages"), (other, ", messages 'on'"), (node, ""):
+        reader = Reader(source.url())
+        reader.start("s", options=OPTIONS + options)
+        streams.append([message for message in reader.until(end) if message.kind != "R"])
+        reader.stop()
+    assert [kinds(stream) for stream in streams] == ["BIMUDCM", "BIMUDCM", "BIUDC"], streams
+    positions = [message.lsn for message in streams[0][1:]]
+    assert streams[0] == streams[1] and positions[:5] == sorted(set(positions[:5])) and positions[5] > positions[4]
+
+
 def check_ends(node: Node, other: Node) -> None:
     reader = streaming(node)
     shown = other.sql(f"SELECT backend_type, state, query FROM pg_stat_activity WHERE pid = {reader.pid}")
@@ -214,14 +231,14 @@ def check_ends(node: Node, other: Node) -> None:
 def one_node(servers: Servers) -> None:
     node = with_slot(servers.node(cores=2))
     check_commands(node)
-    for check in check_positions, check_surplus, check_snapshots, check_ends:
+    for check in check_positions, check_surplus, check_snapshots, check_repeats, check_ends:
         check(node, node)
 
 
 def a_cluster(servers: Servers) -> None:
     nodes = servers.cluster()
     with_slot(nodes[0])
-    for check in check_positions, check_surplus, check_snapshots, check_ends:
+    for check in check_positions, check_surplus, check_snapshots, check_repeats, check_ends:
         check(nodes[1], nodes[2])
 
 

@@ -1,12 +1,13 @@
 """Publications and row expiry as other programs see them: PostgreSQL's tools, dumps, restores and Prometheus."""
 
+import os
 import re
 import sys
 from contextlib import closing
 from http.client import HTTPConnection
 
 from reader import Reader, refused
-from servers import HOST, PATIENCE_SECONDS, Node, Server, Servers, main, postgres_program, wait_for
+from servers import HOST, PATIENCE_SECONDS, Node, Postgres, Row, Server, Servers, main, postgres_program, wait_for
 
 TABLES = """CREATE SCHEMA s; CREATE TABLE s.log (line text);
     CREATE TABLE t (id int NOT NULL CONSTRAINT t_id UNIQUE, shown text, secret text)"""
@@ -15,6 +16,19 @@ PUBLICATIONS = """ALTER TABLE t REPLICA IDENTITY USING INDEX t_id; ALTER TABLE s
     CREATE PUBLICATION logs FOR TABLES IN SCHEMA s WITH (publish = 'insert, delete')"""
 FACTS = """SELECT pubname, pubupdate, obj_description(p.oid, 'pg_publication'), tablename, attnames, rowfilter, relreplident
     FROM pg_publication p JOIN pg_publication_tables USING (pubname) JOIN pg_class ON relname = tablename ORDER BY tablename"""
+SUBSCRIBED = (
+    "".join(
+        f"CREATE TABLE {table} (id int PRIMARY KEY, n int);"
+        for table in ("outbox", "events", "price", "doc", "moved", "done")
+    )
+    + """CREATE TABLE member (id int PRIMARY KEY, name text, email text UNIQUE);
+    CREATE TABLE users (id int PRIMARY KEY, mail text UNIQUE); CREATE TABLE seat (id int PRIMARY KEY, place int UNIQUE DEFERRABLE)"""
+)
+CHOICES = """CREATE PUBLICATION inserts FOR TABLE outbox WITH (publish = 'insert');
+    CREATE PUBLICATION no_updates FOR TABLE price WITH (publish = 'insert, delete');
+    CREATE PUBLICATION no_deletes FOR TABLE doc WITH (publish = 'insert, update');
+    CREATE PUBLICATION updates FOR TABLE moved WITH (publish = 'update');
+    CREATE PUBLICATION whole FOR TABLE events, member (id, name), users, seat, done"""
 
 
 def psql(servers: Servers, server: Server, *arguments: str, database: str | None = None) -> str:
@@ -95,6 +109,85 @@ def tools(servers: Servers) -> None:
     check_calls(node)
 
 
+def subscribe(source: Server, subscriber: Postgres) -> None:
+    """The subscriber's tables have a column of their own, and it notes each delete and each event."""
+    source.sql(f"{SUBSCRIBED}; {CHOICES}")
+    subscriber.sql(f"""{SUBSCRIBED}; CREATE TABLE seen (number serial, what text);
+        ALTER TABLE member DROP email, ADD note text; ALTER TABLE users ADD note text; ALTER TABLE seat ADD note text;
+        CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            INSERT INTO public.seen (what) VALUES (concat(TG_OP, ' ', TG_TABLE_NAME, ' ', coalesce(NEW.id, OLD.id)));
+            RETURN NULL; END$$""")
+    for table in "outbox", "events", "users", "member":
+        events = "DELETE" if table in ("users", "member") else "INSERT OR DELETE"
+        subscriber.sql(f"""CREATE TRIGGER see AFTER {events} ON {table} FOR EACH ROW EXECUTE FUNCTION see();
+            ALTER TABLE {table} ENABLE ALWAYS TRIGGER see""")
+    subscriber.sql(f"""CREATE SUBSCRIPTION s CONNECTION '{source.url()}'
+        PUBLICATION inserts, no_updates, no_deletes, updates, whole WITH (copy_data = false, disable_on_error)""")
+
+
+def check_subscriber(source: Server, subscriber: Postgres) -> None:
+    """A subscriber ends with what the statements did, under each choice of actions."""
+
+    def run(*transactions: str) -> None:
+        for statements in transactions:
+            source.sql(statements)
+        mark = source.value("INSERT INTO done SELECT count(*) FROM done RETURNING id")
+        stopped = "SELECT 1 FROM pg_subscription WHERE NOT subenabled"
+        wait_for("the changes", lambda: subscriber.sql(f"SELECT id FROM done WHERE id = {mark} UNION {stopped}"))
+        assert not subscriber.sql(stopped), subscriber.process.output()
+
+    def rows(table: str) -> list[Row]:
+        return subscriber.sql(f"SELECT * FROM {table} ORDER BY 1")
+
+    subscribe(source, subscriber)
+    subscriber.sql("INSERT INTO moved VALUES (1, 1)")
+    run(
+        *(f"INSERT INTO {table} VALUES (1, 100)" for table in ("price", "doc", "moved")),
+        "INSERT INTO member VALUES (1, 'Ann', 'a@x'); INSERT INTO users VALUES (1, 'a@x')",
+        "INSERT INTO seat VALUES (1, 1), (2, 2), (3, 3)",
+    )
+    subscriber.sql("; ".join(f"UPDATE {table} SET note = 'kept'" for table in ("member", "users", "seat")))
+
+    run(
+        "INSERT INTO outbox VALUES (5, 1); UPDATE outbox SET n = 2; DELETE FROM outbox",
+        "INSERT INTO outbox VALUES (9, 1); INSERT INTO outbox VALUES (7, 1); TRUNCATE outbox",
+        "INSERT INTO events VALUES (1, 1); DELETE FROM events WHERE id = 1",
+        "DELETE FROM price WHERE id = 1; INSERT INTO price VALUES (1, 250)",
+        "UPDATE doc SET id = 2",
+        "UPDATE moved SET id = 2",
+        "UPDATE member SET email = 'b@x' WHERE id = 1",
+        "UPDATE users SET mail = 'b@x'",
+        "UPDATE users SET id = 2",
+    )
+    assert rows("outbox") == [(5, 1), (7, 1), (9, 1)] and not rows("events")
+    seen = [what for _, what in rows("seen")]
+    assert seen == ["INSERT outbox 5", "INSERT outbox 9", "INSERT outbox 7", "INSERT events 1", "DELETE events 1"], seen
+    assert (rows("price"), rows("doc"), rows("moved")) == ([(1, 250)], [(2, 100)], [(2, 100)])
+    assert (rows("member"), rows("users")) == ([(1, "Ann", "kept")], [(2, "b@x", "kept")])
+
+    # The subscriber checks `mail` after each row, so these updates must keep their order. `place` is deferrable there too.
+    run(
+        "INSERT INTO users VALUES (1, 'a@x')",
+        """UPDATE users SET mail = '' WHERE id = 2; UPDATE users SET mail = 'b@x' WHERE id = 1;
+            UPDATE users SET mail = 'a@x' WHERE id = 2""",
+        "UPDATE seat SET place = place % 3 + 1",
+    )
+    assert rows("users") == [(1, "b@x", None), (2, "a@x", "kept")]
+    assert rows("seat") == [(1, 2, "kept"), (2, 3, "kept"), (3, 1, "kept")]
+
+
+def a_subscriber(servers: Servers) -> None:
+    check_subscriber(servers.node(cores=2), servers.postgres())
+
+
+def a_subscriber_of_a_cluster(servers: Servers) -> None:
+    check_subscriber(servers.cluster("--defaults", "distdb")[1], servers.postgres())
+
+
+def a_subscriber_of_postgres(servers: Servers) -> None:
+    check_subscriber(servers.postgres(), servers.postgres())
+
+
 def expiry(servers: Servers) -> None:
     node = servers.node()
     node.sql(
@@ -131,4 +224,5 @@ def expiry(servers: Servers) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main([tools, expiry]))
+    long = [a_subscriber_of_a_cluster, a_subscriber_of_postgres] if os.environ.get("DISTDB_SOAK") else []
+    sys.exit(main([tools, a_subscriber, expiry, *long]))
