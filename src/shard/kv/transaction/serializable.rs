@@ -19,7 +19,7 @@ use crate::{
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{Catalog, Table},
+    catalog::{Catalog, FIRST_USER_STORAGE, Table},
     error::{Effect, Error, Result},
     rpc::{Reread, calls},
     txn::Broken,
@@ -151,7 +151,11 @@ async fn try_validate(transaction: &Transaction) -> Result<()> {
     };
     router.require_feature(Feature::ApplicationSql)?;
     let catalog = router.catalog();
-    let recorded = recorded.take();
+    let mut recorded = recorded.take();
+    // No other transaction can write this one's own storages, and after a rollback to a savepoint no tablet could read them.
+    let is_own = |storage: &StorageId| *storage >= FIRST_USER_STORAGE && !catalog.header().has_issued_storage(*storage);
+    let is_private = |storages: Vec<StorageId>| !storages.is_empty() && storages.iter().all(is_own);
+    recorded.reads.retain(|(_, read)| !is_private(read.storages()) || !read.brought().is_empty());
     let read = || recorded.reads.iter().flat_map(|(_, read)| read.storages()).chain(recorded.whole.clone()).collect();
     if transaction.reads.is_redefined(&catalog, read) {
         return Err(not_serializable());
