@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [old-results] [old-floats] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt] [streams] [logouts]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [zones] [shrunk] [application] [ingested] [history] [integrity] [recent] [conflicts] [definitions] [policies] [defaults] [scalable] [byte-keys] [empty-gin] [old-keys] [old-patterns] [old-results] [old-floats] [old-computed] [corrected-keys] [gin] [index-keyspaces] [text-search] [locks] [long-values] [key-clusters] [replication] [rebuilt] [streams] [journal] [logouts]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -242,6 +242,24 @@ def fill_old_floats(node: Node) -> list[str]:
         CREATE INDEX unaffected_routine ON item (shouted(name)); CREATE INDEX unaffected_column ON item (updated);
         ANALYZE;""")
     return ["SELECT rewritten, updated FROM item WHERE id = 1"]
+
+
+def fill_old_computed(node: Node) -> list[str]:
+    """Indexes on the computed columns of multi-leader tables. Only a build before key revision 2 makes this fixture."""
+    folded = "text GENERATED ALWAYS AS (casefold(word)) STORED"
+    node.sql(f"""
+        CREATE TABLE merged (id int PRIMARY KEY, word text COLLATE "und-x-icu", n pncounter, folded {folded},
+            size int GENERATED ALWAYS AS (length(word)) STORED) WITH (replication = 'multi');
+        CREATE TABLE latest (id int PRIMARY KEY, word text COLLATE "und-x-icu", stored {folded}) WITH (replication = 'multi');
+        ALTER TABLE latest ADD folded {folded};
+        CREATE INDEX by_merged ON merged (folded); CREATE INDEX by_added ON latest (folded, id);
+        CREATE INDEX unaffected_function ON merged (size); CREATE INDEX unaffected_stored ON latest (stored);
+        INSERT INTO merged (id, word) SELECT g, 'Straße' || g FROM generate_series(1, 300) g;
+        INSERT INTO latest (id, word) SELECT id, word FROM merged;
+        ANALYZE;""")
+    # A replica builds an index at its first read, if not earlier.
+    node.sql("SELECT id FROM merged WHERE folded = ''; SELECT id FROM latest WHERE folded = ''")
+    return [f"SELECT id FROM {table} WHERE folded = casefold('Straße1' COLLATE \"und-x-icu\")" for table in ["merged", "latest"]]
 
 
 def fill_corrected_keys(node: Node) -> list[str]:
@@ -488,6 +506,16 @@ def fill_streams(node: Node) -> list[str]:
     ]
 
 
+def fill_journal(node: Node) -> list[str]:
+    """A slot with two unread change journals: one in an SSTable, and one in the log."""
+    node.sql("""CREATE TABLE outbox (id text PRIMARY KEY); CREATE PUBLICATION shop FOR TABLE outbox;
+        SELECT pg_create_logical_replication_slot('feed', 'pgoutput');
+        BEGIN; INSERT INTO outbox VALUES ('zebra'), ('apple'); UPDATE outbox SET id = 'mango' WHERE id = 'zebra'; TRUNCATE outbox; COMMIT;
+        VACUUM; BEGIN; INSERT INTO outbox VALUES ('lemon'); DELETE FROM outbox;
+        SELECT pg_logical_emit_message(true, 'fruit', 'latest'); COMMIT;""")
+    return ["SELECT count(*) FROM outbox", "SELECT slot_name, confirmed_flush_lsn, wal_status FROM pg_replication_slots"]
+
+
 def fill_locks(node: Node) -> list[str]:
     """What the feature object_locks stores. The open change has the first slot of ids, so the others draw from the second."""
     node.leave_open(f"CREATE TABLE unfinished ({COLUMNS}); {rows('unfinished', 1, 400)}")
@@ -605,8 +633,8 @@ def make(binary, kind):
             special = {"application": fill_application, "ingested": fill_ingested, "history": fill_history, "integrity": fill_integrity,
                        "definitions": fill_definitions, "locks": fill_locks, "replication": fill_replication,
                        "gin": fill_gin, "empty-gin": fill_empty_gin, "old-keys": fill_old_keys, "old-patterns": fill_old_patterns,
-                       "corrected-keys": fill_corrected_keys, "old-results": fill_old_results, "streams": fill_streams,
-                       "old-floats": fill_old_floats,
+                       "corrected-keys": fill_corrected_keys, "old-results": fill_old_results, "streams": fill_streams, "journal": fill_journal,
+                       "old-floats": fill_old_floats, "old-computed": fill_old_computed,
                        "defaults": fill_defaults, "scalable": fill_scalable, "byte-keys": fill_byte_keys,
                        "conflicts": lambda _: fill_conflicts(nodes), "policies": fill_policies,
                        "recent": fill_recent, "index-keyspaces": fill_index_keyspaces,
@@ -655,8 +683,8 @@ def make_logouts(binary: str) -> None:
 
 
 if __name__ == "__main__":
-    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "key-clusters", "replication", "rebuilt", "streams"]
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns", "old-results", "old-floats", "logouts"}:
+    kinds = ["single", "cluster", "zones", "shrunk", "application", "ingested", "history", "integrity", "recent", "conflicts", "gin", "index-keyspaces", "corrected-keys", "definitions", "policies", "defaults", "scalable", "text-search", "locks", "long-values", "key-clusters", "replication", "rebuilt", "streams", "journal"]
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {*kinds, "byte-keys", "empty-gin", "old-keys", "old-patterns", "old-results", "old-floats", "old-computed", "logouts"}:
         sys.exit(__doc__)
     for kind in sys.argv[2:] or kinds:
         if kind == "logouts":

@@ -1,6 +1,6 @@
 //! The data folders in `tests/formats`, which earlier builds wrote: each opens whole, can be written to, and opens again.
 
-use crate::harness::{Folder, Node};
+use crate::harness::{Folder, Node, contains, message};
 use distdb::Config;
 use postgres::SimpleQueryMessage;
 use serde::Deserialize;
@@ -195,19 +195,14 @@ fn a_half_removed_tree_is_no_damage_unless_a_replica_uses_it() {
     assert!(!output.status.success() && said.contains(&format!("{}/", tree.display())), "the control: {said}");
 }
 
-#[test]
-fn a_stored_slot_has_its_changes_and_stored_rows_expire() {
-    use crate::harness::{contains, message};
+/// What the slot `feed` sends, up to the word `latest`.
+fn stream_until_latest(node: &Node) -> Vec<u8> {
     use std::io::{Read, Write};
-    let (folder, mut expected) = unpack("2-streams.tar.xz");
-    // The test of all fixtures may be using its port.
-    expected.nodes[0].flags.clear();
-    let node = start(folder.path(), &expected.nodes).remove(0);
-    rows(&node, "VACUUM");
-    assert_eq!(rows(&node, "SELECT slot_name FROM pg_replication_slots ORDER BY 1"), ["expired", "feed"]);
-    let startup = message(0, b"\0\x03\0\0user\0feeder\0database\0distdb\0replication\0database\0\0");
-    let command =
-        message(b'Q', b"START_REPLICATION SLOT feed LOGICAL 0/0 (proto_version '1', publication_names 'shop')\0");
+    let startup = message(0, b"\0\x03\0\0user\0distdb\0database\0distdb\0replication\0database\0\0");
+    let command = message(
+        b'Q',
+        b"START_REPLICATION SLOT feed LOGICAL 0/0 (proto_version '1', publication_names 'shop', messages)\0",
+    );
     let (mut socket, mut stream, mut buffer) = (node.socket(), Vec::new(), [0; 4096]);
     socket.write_all(&[&startup[1..], &command].concat()).unwrap();
     while !contains(&stream, "latest") {
@@ -215,6 +210,31 @@ fn a_stored_slot_has_its_changes_and_stored_rows_expire() {
         assert!(count > 0, "{}", String::from_utf8_lossy(&stream));
         stream.extend(&buffer[..count]);
     }
+    stream
+}
+
+#[test]
+fn stored_change_journals_give_what_the_statements_did() {
+    let (folder, mut expected) = unpack("3-journal.tar.xz");
+    // The test of all fixtures may be using its port.
+    expected.nodes[0].flags.clear();
+    let node = start(folder.path(), &expected.nodes).remove(0);
+    rows(&node, "VACUUM");
+    let words = ["zebra", "apple", "zebra", "mango", "lemon", "lemon", "latest"];
+    let stream = stream_until_latest(&node);
+    let found = (0..stream.len()).filter_map(|at| words.into_iter().find(|it| stream[at..].starts_with(it.as_bytes())));
+    assert_eq!(Vec::from_iter(found), words);
+}
+
+#[test]
+fn a_stored_slot_has_its_changes_and_stored_rows_expire() {
+    let (folder, mut expected) = unpack("2-streams.tar.xz");
+    // The test of all fixtures may be using its port.
+    expected.nodes[0].flags.clear();
+    let node = start(folder.path(), &expected.nodes).remove(0);
+    rows(&node, "VACUUM");
+    assert_eq!(rows(&node, "SELECT slot_name FROM pg_replication_slots ORDER BY 1"), ["expired", "feed"]);
+    let stream = stream_until_latest(&node);
     assert_eq!(
         ["deleted", "truncated", "filtered", "withheld"].map(|it| contains(&stream, it)),
         [true, true, false, false]
