@@ -208,10 +208,14 @@ impl<'a> Question<'a> {
         })
     }
 
-    /// `None` for a partial index that may lack wanted rows.
+    /// `None` for a partial or outdated index that may lack wanted rows.
     fn way_through(&self, index: &Index, plain: &[Candidate<'_>]) -> Option<Way> {
         let parts = key_parts(self.table, index.id);
         if index.is_plain() {
+            // The expression of a computed column can outdate it, and an outdated index has no SQL.
+            if index.columns.iter().any(|part| self.table.is_computed(usize::from(part.column.0))) {
+                self.known.index_sql(self.table, index)?;
+            }
             return Some(self.way(index.id, &parts, index.unique, plain, &Predicate::default()));
         }
         let view = expression_index::view(self.table, index, self.filter, self.columns, self.known)?;

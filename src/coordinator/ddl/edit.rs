@@ -63,15 +63,16 @@ fn record_zone_rules(execution: &Execution<'_>, table: &mut Table) {
     let old = catalog.table(table.id).filter(|old| old.storage == table.storage);
     // Until then, older nodes add entries too.
     let revision = common_revision(|feature| execution.connection.core.shard.router().is_enabled(feature));
-    for index in &mut table.indexes {
-        index.zone_rules = match old.and_then(|old| old.index(index.id)) {
+    for place in 0..table.indexes.len() {
+        let index = &mut table.indexes[place];
+        table.indexes[place].zone_rules = match old.and_then(|old| old.index(index.id)) {
             Some(filled) => filled.zone_rules.clone(),
             None => {
                 if index.state == IndexState::Stale {
                     index.state = IndexState::Valid;
                 }
-                current_rules(&catalog, index, &|name| settings.get(name), settings.search_path(), revision)
-                    .map(Box::new)
+                let new = (&*table, &table.indexes[place]);
+                current_rules(&catalog, new, &|name| settings.get(name), settings.search_path(), revision).map(Box::new)
             }
         };
     }

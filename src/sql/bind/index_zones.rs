@@ -6,7 +6,7 @@ use crate::{
         datetime::{Zone, tzdb},
         types::TypeKind,
     },
-    catalog::{Catalog, Index, Routine, StoredSql, index::ZoneRules},
+    catalog::{Catalog, Index, Routine, StoredSql, Table, index::ZoneRules},
     sql::{
         names::quote,
         parse::{names_in, zones::zones_in},
@@ -24,15 +24,21 @@ const TEXT_SETTINGS: [&str; 4] = ["DateStyle", "IntervalStyle", "bytea_output", 
 /// The setting that is recorded only if it has another value than this one.
 const SEARCH_DEFAULT: (&str, &str) = ("default_text_search_config", "pg_catalog.english");
 
+/// All SQL that the entries of an index are computed with: its own, and that of its [computed columns](Table::is_computed).
+pub fn entry_sql<'a>(table: &'a Table, index: &'a Index) -> impl Iterator<Item = &'a StoredSql> {
+    let computed = index.columns.iter().map(|part| usize::from(part.column.0)).filter(|at| table.is_computed(*at));
+    index.stored_sql().chain(computed.filter_map(|at| table.columns[at].generated.as_ref()))
+}
+
 /// What to record for an index that this node fills. `None` if it computes nothing.
 pub fn current_rules(
     catalog: &Catalog,
-    index: &Index,
+    (table, index): (&Table, &Index),
     setting: &dyn Fn(&str) -> Option<String>,
     path: &[String],
     revision: u16,
 ) -> Option<ZoneRules> {
-    index.stored_sql().next()?;
+    entry_sql(table, index).next()?;
     let time_zone = setting("TimeZone").unwrap_or_default();
     let search = setting(SEARCH_DEFAULT.0).filter(|value| value != SEARCH_DEFAULT.1).map(|_| SEARCH_DEFAULT.0);
     let names = TEXT_SETTINGS.into_iter().chain(search).filter(|_| calls_routines(index));

@@ -72,8 +72,9 @@ fn refusal(table: &Table, feature: &str) -> Error {
 
 fn unsupported_feature(table: &Table) -> Option<&'static str> {
     let has_column = |test: fn(&Column) -> bool| table.live_columns().any(|(_, column)| test(column));
+    // An index on a computed column is stale during a rolling upgrade that corrects its functions. Replicas still maintain it.
     let has_special_index =
-        table.indexes.iter().any(|it| !it.is_plain() || it.has_extended_entries() || it.needs_pipeline());
+        table.indexes.iter().any(|it| !it.is_built() || it.has_extended_entries() || it.needs_pipeline());
     let features = [
         (!table.triggers.is_empty(), "a trigger"),
         // A policy would see only one of a row's siblings.

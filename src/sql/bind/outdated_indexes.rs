@@ -6,7 +6,7 @@
 use super::{
     BindContext, citext,
     index_routines::reach_of,
-    index_zones::{calls_routines, has_other_rules},
+    index_zones::{calls_routines, entry_sql, has_other_rules},
     row_comparison::has_inexact_keys,
 };
 use crate::{
@@ -65,7 +65,7 @@ pub fn are_all_upgraded(is_enabled: impl Fn(Feature) -> bool) -> bool {
 
 /// Why an index is outdated, if it is. `are_zones_recorded` says whether the cluster has the feature `bound_definitions`.
 pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorded: bool) -> Option<Outdated> {
-    if index.stored_sql().next().is_none() || !index.is_maintained() || table.id.is_temporary() {
+    if entry_sql(table, index).next().is_none() || !index.is_maintained() || table.id.is_temporary() {
         return None;
     }
     match index.zone_rules.as_deref() {
@@ -75,7 +75,7 @@ pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorde
         rules => {
             let revision = rules.map_or(0, |it| it.revision);
             let needs_revision_1 =
-                || calls_routines(index) || index.stored_sql().any(|sql| was_corrected(catalog, table, sql));
+                || calls_routines(index) || entry_sql(table, index).any(|sql| was_corrected(catalog, table, sql));
             (revision < 1 && needs_revision_1()
                 || revision < 2 && needs_revision_2(catalog, table, index, rules)
                 || rules.is_some_and(|rules| needs_revision_3(catalog, rules)))
@@ -146,7 +146,7 @@ fn has_floats(catalog: &Catalog, data_type: DataType) -> bool {
 fn needs_revision_2(catalog: &Catalog, table: &Table, index: &Index, rules: Option<&ZoneRules>) -> bool {
     let routines = Vec::from_iter(rules.iter().flat_map(|it| &it.routines).filter_map(|oid| catalog.routine(*oid)));
     let bodies = Vec::from_iter(routines.iter().map(|routine| routine.body.to_ascii_lowercase()));
-    let own = Vec::from_iter(index.stored_sql().map(|sql| sql.text().to_ascii_lowercase()));
+    let own = Vec::from_iter(entry_sql(table, index).map(|sql| sql.text().to_ascii_lowercase()));
     // `@@` is also the operator of text search.
     let matches_path = |text: &str| text.contains("@@") && (text.contains('$') || !text.contains("tsquery"));
     let is_corrected = |text: &String| OF_REVISION_2.iter().any(|it| text.contains(it)) || matches_path(text);
@@ -155,8 +155,9 @@ fn needs_revision_2(catalog: &Catalog, table: &Table, index: &Index, rules: Opti
     let has = |name: &str| catalog.schema(table.schema).is_some_and(|it| catalog.has_extension(it.database, name));
     let has_dictionary = |text: &String| DICTIONARIES.iter().any(|it| text.contains(it));
     let read =
-        index.stored_sql().flat_map(StoredSql::row_columns).filter_map(|id| table.columns.get(usize::from(id.0)));
-    let named = index.stored_sql().flat_map(|sql| &sql.meanings().types).filter_map(|it| catalog.type_of_oid(it.oid));
+        entry_sql(table, index).flat_map(StoredSql::row_columns).filter_map(|id| table.columns.get(usize::from(id.0)));
+    let named =
+        entry_sql(table, index).flat_map(|sql| &sql.meanings().types).filter_map(|it| catalog.type_of_oid(it.oid));
     let named = Vec::from_iter(named);
     // A literal takes the collation of the domain that it is cast to.
     let has_collated_domain = named.iter().any(|it| it.data_type.collation().is_some());
