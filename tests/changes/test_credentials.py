@@ -70,7 +70,8 @@ def order_of_the_chain(machine: Machine) -> None:
         (keys | {"AWS_PROFILE": "work"} | machine.web | roles, "variables", 0),
         (keys | {"AWS_PROFILE": "absent"}, "variables", 0),
         ({"AWS_ACCESS_KEY_ID": "", "AWS_PROFILE": "work"} | machine.web | roles, "file", 0),
-        ({"AWS_PROFILE": "run"} | machine.web | roles, "process", 1),
+        ({"AWS_DEFAULT_PROFILE": "work"} | roles, "file", 0),
+        ({"AWS_PROFILE": "run", "AWS_DEFAULT_PROFILE": "work"} | machine.web | roles, "process", 1),
         ({"AWS_PROFILE": "bare"} | machine.web | roles, "web as pod", 1),
         (roles | {"AWS_CONTAINER_AUTHORIZATION_TOKEN": "secret-that-is-old"}, "container", 1),
         # No proxy may see these.
@@ -138,6 +139,11 @@ def broken_sources(machine: Machine) -> None:
         ("", {"AWS_PROFILE": "absent"}, '"absent" does not exist'),
         ("secret-without-a-name", work, "on line 2"),
         ("aws_access_key_id = id", work, "aws_secret_access_key is not set"),
+        ("aws_secret_access_key = secret-3", work, '"work" has no credentials'),
+        (f"role-arn = {ROLE}a\nsource_profile = other", work, '"work" has no credentials'),
+        (f"login_session = {ROLE}a", work, "login_session is not supported"),
+        # Even root cannot read a directory.
+        ("", {"AWS_SHARED_CREDENTIALS_FILE": str(machine.home)}, "cannot read"),
         ("credential_process = echo log in first >&2 && exit 3", work, "log in first"),
         ("credential_process = echo '{\"Version\": \"secret-1\"}'", work, "failed to parse"),
         (f"credential_process = echo '{empty}'", work, "a key is empty"),

@@ -1,11 +1,14 @@
 //! The `AWS_*` variables, and the profiles in `~/.aws/config` and `~/.aws/credentials`.
 
 use super::effects::{Crypto, Files};
-use crate::{Error, Result, base::sqlstate::SqlState};
+use crate::{Error, Result, base::sqlstate::SqlState, env::private};
 use futures_lite::future::block_on;
 use reqsign_aws_v4::{Profile, SharedConfig};
 use reqsign_core::{Context, StaticEnv};
-use std::path::PathBuf;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 #[derive(Clone)]
 pub(super) struct Config {
@@ -18,8 +21,12 @@ pub(super) struct Config {
 impl Config {
     /// An empty variable counts as unset.
     pub fn read(variables: impl IntoIterator<Item = (String, String)>, home_dir: Option<PathBuf>) -> Result<Config> {
-        let envs =
+        let mut chosen: BTreeMap<String, String> =
             variables.into_iter().filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect();
+        if let Some(name) = chosen.remove("AWS_DEFAULT_PROFILE") {
+            chosen.entry("AWS_PROFILE".into()).or_insert(name);
+        }
+        let envs = chosen.into_iter().collect();
         let context = Context::new().with_env(StaticEnv { home_dir, envs }).with_file_read(Files).with_crypto(Crypto);
         let profile = block_on(SharedConfig::new().load(&context)).map_err(|cause| {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, cause.to_string()).with_hint(format!(
@@ -53,6 +60,22 @@ impl Config {
 
     pub fn addressing_style(&self) -> Option<String> {
         self.variable("AWS_S3_ADDRESSING_STYLE").or_else(|| s3_property(&self.profile, "addressing_style"))
+    }
+
+    /// Fails if either file exists but cannot be read. The library takes such a file for an empty one.
+    pub fn check_files(&self) -> Result<()> {
+        let paths = [config_file(&self.context), credentials_file(&self.context)];
+        for path in paths.iter().filter_map(|path| self.context.expand_home_dir(path)) {
+            if private::exists(Path::new(&path))
+                && let Err(cause) = block_on(self.context.file_read(&path))
+            {
+                let message = format!("cannot read {}: {cause}", path.escape_debug());
+                return Err(Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint(
+                    "Let this user read it, or set AWS_CONFIG_FILE or AWS_SHARED_CREDENTIALS_FILE to /dev/null.",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Whether either file has a section for the chosen profile.

@@ -27,8 +27,19 @@ const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
-/// The properties by which a profile claims to have credentials.
-const CLAIMS: [&str; 5] = ["role_arn", "aws_access_key_id", "sso_session", "sso_start_url", "credential_process"];
+/// The properties by which a profile claims to have credentials, even if it lacks the rest.
+const CLAIMS: [&str; 10] = [
+    "role_arn",
+    "source_profile",
+    "web_identity_token_file",
+    "aws_access_key_id",
+    "aws_secret_access_key",
+    "sso_session",
+    "sso_start_url",
+    "sso_account_id",
+    "credential_process",
+    "login_session",
+];
 /// Where the agents of ECS and of EKS Pod Identity listen.
 const CONTAINER_AGENTS: [IpAddr; 3] = [
     IpAddr::V4(Ipv4Addr::new(169, 254, 170, 2)),
@@ -72,6 +83,7 @@ fn choose(config: &Config) -> Result<Source> {
     if has(KEY_ID) || has(SECRET_KEY) {
         return Ok(Source::Variables);
     }
+    config.check_files()?;
     if CLAIMS.iter().any(|name| property(&config.profile, name).is_some()) {
         return Ok(Source::Profile);
     }
@@ -203,6 +215,8 @@ impl Provider {
             let context = self.context.clone().with_command_execute(Shell { line, timeout: self.process_timeout });
             let provider = ProcessCredentialProvider::new().with_command("sh");
             block_on(provider.provide_credential(&context))?.ok_or_else(|| invalid("the process has given none"))
+        } else if has("login_session") {
+            Err(invalid("login_session is not supported; a credential_process can export its credentials"))
         } else {
             Err(invalid(format!("the profile \"{name}\" has no credentials")))
         }
