@@ -135,6 +135,14 @@ def check_copy_and_stream(nodes: list[Node]) -> None:
         messages = reader.until(current(first))
         assert kinds(messages) == "BRIC" and messages[2].body.endswith(b"2n")
 
+    # A cursor keeps the snapshot, although its routine has read nothing yet.
+    first.sql("CREATE FUNCTION counted() RETURNS bigint STABLE LANGUAGE sql AS 'SELECT count(*) FROM t'")
+    with last.connect() as connection:
+        connection.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; DECLARE c CURSOR FOR SELECT counted()")
+        first.sql("INSERT INTO t VALUES (3)")
+        connection.execute("SELECT pg_current_wal_lsn()")
+        assert connection.execute("FETCH c").fetchall() == [(2,)]
+
 
 def check_restarts(nodes: list[Node]) -> None:
     for number, node in enumerate(nodes):

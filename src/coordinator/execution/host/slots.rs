@@ -70,7 +70,9 @@ async fn renew_unused_snapshot(execution: &mut Execution<'_>) -> Result<Option<T
         (execution.connection.made_by_now(), execution.state.depth == 0 && execution.state.tables_in_use.is_empty());
     let Some(open) = execution.connection.transaction.as_mut().filter(|_| is_alone) else { return Ok(None) };
     let is_unused = open.kv.has_read_nothing() && open.kv.statement() == 0 && open.kv.catalog_change().is_none();
-    if !is_unused || open.kv.level() == Level::ReadCommitted || !open.kv.move_snapshot_to_now().await? {
+    // A routine in the query of a cursor reads only at a fetch.
+    let may_move = is_unused && open.pending.cursors.is_empty() && open.kv.level() != Level::ReadCommitted;
+    if !may_move || !open.kv.move_snapshot_to_now().await? {
         return Ok(None);
     }
     open.made = made;
