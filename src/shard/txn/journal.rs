@@ -21,6 +21,16 @@ use std::{
     rc::Rc,
 };
 
+/// The last byte of a key of a change journal that has logical messages.
+pub const HAS_MESSAGES: u8 = 1;
+
+/// A change journal must not keep DELETE and TRUNCATE from freeing space. But its messages are new data, like rows.
+fn may_use_reserve(key: &[u8]) -> bool {
+    key::split(key).is_some_and(|(storage, ..)| {
+        storage == SYSTEM_STORAGE || storage == StorageId::JOURNAL && key.last() != Some(&HAS_MESSAGES)
+    })
+}
+
 /// See the module. Cheap to clone.
 #[derive(Clone)]
 pub enum Journal {
@@ -123,12 +133,8 @@ impl Journal {
         reserve: &DiskReserve,
         writes: impl Iterator<Item = (&'w [u8], Option<&'w [u8]>)>,
     ) -> Result<()> {
-        let rows = writes.filter(|(key, _)| key::split(key).is_none_or(|(storage, ..)| storage != SYSTEM_STORAGE));
-        // The deletes that free space may need a change journal.
-        let adds = |key: &[u8], value: Option<&[u8]>| {
-            value.is_some() && key::split(key).is_none_or(|(storage, ..)| storage != StorageId::JOURNAL)
-        };
-        let limits = rows.map(|(key, value)| if adds(key, value) { ReserveUse::Reached } else { ReserveUse::HalfUsed });
+        let rows = writes.filter(|(key, _)| !may_use_reserve(key));
+        let limits = rows.map(|(_, value)| if value.is_some() { ReserveUse::Reached } else { ReserveUse::HalfUsed });
         match (limits.min(), self) {
             (None, _) => Ok(()),
             (Some(from), Journal::Replicated(replicated)) => replicated.group.check_reserve(from),

@@ -135,7 +135,7 @@ pub use guard::Writers;
 pub use handover::{Pause, Readers};
 pub use history_floor::HistoryFloor;
 pub use horizons::Horizons;
-pub use journal::{Acknowledgement, Group, Journal, Replicated};
+pub use journal::{Acknowledgement, Group, HAS_MESSAGES, Journal, Replicated};
 pub use load::LoadStep;
 pub use lock_keys::{KeyState, LockRequest};
 pub use lock_names::{AdvisoryKey, LockInfo, LockTarget};

@@ -1,6 +1,6 @@
 //! Numbers the entries of a journal, and writes them to their tablets in chunks.
 
-use super::entry::{chunk_key, put_framed};
+use super::entry::{chunk_key, is_message, put_framed};
 use crate::{
     base::{
         ids::{DatabaseId, TabletId},
@@ -19,16 +19,18 @@ pub(super) struct ChunkWriter<'a> {
     database: DatabaseId,
     entries: u64,
     chunks: u32,
+    has_messages: bool,
     unsent: BTreeMap<TabletId, Vec<u8>>,
 }
 
 impl<'a> ChunkWriter<'a> {
     pub fn new(transaction: &'a mut Transaction, database: DatabaseId) -> ChunkWriter<'a> {
-        ChunkWriter { transaction, database, entries: 0, chunks: 0, unsent: BTreeMap::new() }
+        ChunkWriter { transaction, database, entries: 0, chunks: 0, has_messages: false, unsent: BTreeMap::new() }
     }
 
     pub async fn add(&mut self, tablet: TabletId, entry: &[u8]) -> Result<()> {
         self.entries += 1;
+        self.has_messages |= is_message(entry);
         let unsent = self.unsent.entry(tablet).or_default();
         put_framed(self.entries, entry, unsent);
         if unsent.len() < CHUNK_BYTES {
@@ -50,7 +52,7 @@ impl<'a> ChunkWriter<'a> {
 
     fn write_of(&mut self, tablet: TabletId, chunk: Vec<u8>) -> (TabletId, Write) {
         self.chunks += 1;
-        let key = chunk_key(self.database, self.transaction.id(), tablet, self.chunks);
+        let key = chunk_key(self.database, self.transaction.id(), (tablet, self.chunks), self.has_messages);
         (tablet, Write { key, kind: WriteKind::Put(chunk) })
     }
 }

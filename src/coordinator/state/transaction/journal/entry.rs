@@ -1,7 +1,7 @@
 //! The stored form of a change journal. It needs the feature `exact_changes`.
 //!
 //! ```text
-//! key     JOURNAL · 1 · 0 · database u32 · transaction u64 · tablet u32 · chunk u32
+//! key     JOURNAL · 1 · 0 · database u32 · transaction u64 · tablet u32 · chunk u32 · has messages u8
 //! chunks  (number | entry)*                     of one tablet, cut at any byte
 //! entry   flags | old key? | new key? | old row?
 //!         16 | options | (table | old storage | new storage)*
@@ -18,6 +18,7 @@ use crate::{
         varint::{Reader, put_bytes, put_count, put_number},
     },
     error::{Error, Result},
+    txn::HAS_MESSAGES,
 };
 
 /// Writes to a primary index would count as rows.
@@ -35,8 +36,20 @@ pub fn prefix(database: DatabaseId) -> Vec<u8> {
     [&key::prefix(StorageId::JOURNAL, CHUNKS, PartitionId(0))[..], &database.0.to_be_bytes()].concat()
 }
 
-pub(super) fn chunk_key(database: DatabaseId, transaction: TransactionId, tablet: TabletId, chunk: u32) -> Vec<u8> {
-    [&prefix(database)[..], &transaction.0.to_be_bytes(), &tablet.0.to_be_bytes(), &chunk.to_be_bytes()].concat()
+/// `has_messages` tells the tablet that the chunk may not use its disk reserve.
+pub(super) fn chunk_key(
+    database: DatabaseId,
+    transaction: TransactionId,
+    (tablet, chunk): (TabletId, u32),
+    has_messages: bool,
+) -> Vec<u8> {
+    let mark = [if has_messages { HAS_MESSAGES } else { 0 }];
+    [&prefix(database)[..], &transaction.0.to_be_bytes(), &tablet.0.to_be_bytes(), &chunk.to_be_bytes(), &mark].concat()
+}
+
+/// Whether an encoded entry is a [`Message`].
+pub(super) fn is_message(entry: &[u8]) -> bool {
+    entry.first() == Some(&MESSAGE)
 }
 
 /// One thing that a statement has done.
