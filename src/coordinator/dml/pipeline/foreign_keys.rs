@@ -468,7 +468,9 @@ async fn change_children(
     let keys = (&batch.keys[..], reference.compared_types.clone());
     // Then no routine reads the rows, or changes them between the lookup and their deletion.
     let only_removes = event == TriggerEvent::Delete && rules.triggers.is_empty() && rules.index_values.is_none();
-    let columns = if only_removes { key_columns(&rules.table, &rules.live) } else { rules.live.clone() };
+    // The change journal keeps the whole old row if the transaction has written it.
+    let needs_only_keys = only_removes && !stage.is_published;
+    let columns = if needs_only_keys { key_columns(&rules.table, &rules.live) } else { rules.live.clone() };
     let mut lookup =
         Lookup::in_types(execution, pipeline, (&rules.table, &reference.child_positions), keys, &columns).await?;
     super::failover::secure(execution, (&reference.child, &reference.parent), lookup.view).await?;

@@ -102,7 +102,7 @@ pub struct Stage {
     may_load: bool,
     /// The routines that are called for each of its rows, other than triggers.
     calls: RoutineCalls,
-    is_published: bool,
+    pub(super) is_published: bool,
 }
 
 impl Stage {
