@@ -46,6 +46,12 @@ impl Samples {
         table: &Table,
         items: &[Item],
     ) -> Result<()> {
+        // Otherwise only the comparison would find a type that the target cannot print.
+        let query = format!("COPY (SELECT * FROM {} LIMIT 0) TO STDOUT", table.target);
+        tentatively(target, |target| target.query(&query))?.map_err(|error| {
+            during(format!("cannot compare {}", table.name))(error)
+                .with_hint("Change the column's type in the source, or leave the table out with --exclude-table.")
+        })?;
         if source.postgres_version.is_none() {
             return Ok(());
         }
