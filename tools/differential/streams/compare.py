@@ -9,9 +9,9 @@ from writes.server import Difference, Outcome
 from .judge import Judge
 from .server import Server
 
-# Whether a statement that passes unique values between rows fails depends on the order of the rows. `--writes` judges conflicts and waits.
+# Whether a statement that changes the keys of several rows fails can depend on their order. `--writes` judges conflicts and waits.
 # A deferred check can be pending on one server only, where it keeps a table from being altered (55006).
-UNCERTAIN = {'23505', '23P01', '40001', '55P03', '55006'}
+UNCERTAIN = {'23503', '23505', '23P01', '40001', '55P03', '55006'}
 # A table lacks a replica identity that its publications can use.
 NO_IDENTITY = {'55000', '42P10'}
 
@@ -43,7 +43,7 @@ def compare(distdb: Server, postgres: Server, steps: list[Step]) -> Verdict:
         indexes = distdb.indexes()
         for stream in postgres.streams():
             theirs = postgres.read(stream)
-            Judge(stream, indexes, verdict.counts).compare(distdb.read(stream), theirs)
+            Judge(stream, indexes, verdict.counts).compare(distdb.read(stream), theirs, verdict.steps)
             verdict.counts['streams'] += 1
     except Difference as difference:
         verdict.difference = difference

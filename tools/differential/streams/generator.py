@@ -20,9 +20,12 @@ class Generator:
         self.changes_schema = self.dice.chance(0.3)
 
     def script(self) -> list[Step]:
-        steps = self.plain('A', *self.schema.setup, f"SET default_transaction_isolation = '{self.level}'")
+        # A publication that comes late meets the plans that were made without it.
+        late = {sql: self.dice.randrange(TRANSACTIONS) for sql in self.schema.setup if 'PUBLICATION' in sql and self.dice.chance(0.12)}
+        steps = self.plain('A', *(it for it in self.schema.setup if it not in late), f"SET default_transaction_isolation = '{self.level}'")
         large = self.dice.randrange(TRANSACTIONS) if self.dice.chance(0.08) else None
         for number in range(TRANSACTIONS):
+            steps += self.plain(self.dice.pick('A', 'B'), *(sql for sql in late if late[sql] == number))
             steps += self.transaction(self.make.many_rows()) if number == large else self.any_transaction()
         return normalize([it for it in steps if not (self.skipped and re.search(self.skipped, it.sql))])
 
@@ -44,7 +47,7 @@ class Generator:
             return self.concurrent()
         parts = [[make.any()] for _ in range(dice.choice((1, 2, 2, 3, 4, 6)))]
         if dice.chance(0.25):
-            parts.insert(dice.randint(0, len(parts)), make.of_one_row())
+            parts.insert(dice.randint(0, len(parts)), make.pattern())
         if self.changes_schema and dice.chance(0.25):
             parts.insert(dice.randint(0, len(parts)), make.schema_change())
         return self.transaction([sql for part in parts for sql in part])

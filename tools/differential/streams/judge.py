@@ -4,6 +4,7 @@ import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field, replace
 
+from shortcuts.script import Step
 from writes.server import Difference
 
 from .messages import COMMIT, LONG, UNCHANGED, Change, Row
@@ -19,24 +20,43 @@ SHOWN_MAX = 12
 class Statement:
     step: int
     changes: list[Change] = field(default_factory=list)
+    # The tables and columns that a later statement of its transaction adds or drops.
+    altered: set[tuple[str, str]] = field(default_factory=set)
+
+    def without_altered(self, change: Change) -> Change:
+        if not self.altered:
+            return change
+        old, new = (tuple(it for it in row if (change.table, it[0]) not in self.altered) for row in (change.old, change.new))
+        return replace(change, old=old, new=new, identity=tuple(it for it in change.identity if (change.table, it) not in self.altered))
 
 
-def statements_of(changes: list[Change], has_messages: bool) -> list[Statement]:
+def as_of_commit(transaction: list[Statement], steps: list[Step]) -> list[Statement]:
+    """distdb sends a transaction with the definitions that hold after it, and so nothing of a table that it drops."""
+    altered, dropped = set[tuple[str, str]](), set[str]()
+    for statement in reversed(transaction):
+        statement.altered = set(altered)
+        statement.changes = [statement.without_altered(it) for it in statement.changes if it.table not in dropped]
+        altered.update(re.findall(r'^ALTER TABLE (\w+) (?:ADD|DROP) COLUMN (?:IF (?:NOT )?EXISTS )?(\w+)', steps[statement.step].sql))
+        dropped.update(re.findall(r'^DROP TABLE (\w+)', steps[statement.step].sql))
+    transaction = [it for it in transaction if it.changes]
+    return transaction and [*transaction, Statement(transaction[-1].step, [COMMIT])]
+
+
+def statements_of(changes: list[Change], steps: list[Step], has_messages: bool) -> list[Statement]:
     """Cuts PostgreSQL's stream at its borders. A commit and an immediate message each count as a statement."""
-    statements, current, is_empty = [], Statement(0), True
+    statements, transaction = list[Statement](), [Statement(0)]
     for change in changes:
+        step = transaction[-1].step
         if change.table == BORDER:
-            statements.append(current)
-            current = Statement(int(change.new[0][1] or current.step))
+            transaction.append(Statement(int(change.new[0][1] or step)))
         elif change == COMMIT:
-            statements += [current, Statement(current.step, [] if is_empty else [COMMIT])]
-            current, is_empty = Statement(current.step), True
+            statements += as_of_commit(transaction, steps)
+            transaction = [Statement(0)]
         elif change.kind == 'immediate message':
-            statements.append(Statement(current.step, [change] if has_messages else []))
+            statements += [Statement(statements[-1].step if statements else 0, [change])] * has_messages
         elif change.kind != 'message' or has_messages:
-            current.changes.append(change)
-            is_empty = False
-    return [it for it in statements if it.changes]
+            transaction[-1].changes.append(change)
+    return statements
 
 
 def listed(title: str, changes: list[Change]) -> str:
@@ -92,11 +112,11 @@ class Judge:
         self.stream, self.indexes, self.counts = stream, indexes, counts
         self.tables: dict[str, Counter[Row]] = defaultdict(Counter)
 
-    def compare(self, found: list[Change], theirs: list[Change]) -> None:
-        statements, place = statements_of(theirs, self.stream.has_messages), 0
+    def compare(self, found: list[Change], theirs: list[Change], steps: list[Step]) -> None:
+        statements, place = statements_of(theirs, steps, self.stream.has_messages), 0
         for number, statement in enumerate(statements):
             applied = {table: apply(self.tables[table], self.indexes[table], changes) for table, changes in by_table(statement.changes).items()}
-            where = f'{self.stream}, step {statement.step + 1}'
+            where = f'{self.stream}, at or after step {statement.step + 1}'
             if (ours := self.match(found, place, statement, applied)) is None:
                 rests = until_commit(found[place:]), until_commit([it for later in statements[number:] for it in later.changes])
                 kind = kind_of(*([without_long_values(it) for it in rest] for rest in rests))
@@ -127,7 +147,7 @@ class Judge:
         while remaining:
             if end == len(found):
                 return None
-            change = comparable(found[end])
+            change = comparable(statement.without_altered(found[end]))
             if change not in remaining:
                 updates = [it for it in splittable[change.table, change.key()] if it in remaining and is_delete_of(change, it)]
                 if not updates:
@@ -139,7 +159,7 @@ class Judge:
             if not remaining[change]:
                 del remaining[change]
             end += 1
-        return found[place:end]
+        return [statement.without_altered(it) for it in found[place:end]]
 
     def problem_of_order(self, ours: list[Change], statement: Statement, applied: dict[str, Applied]) -> tuple[str, str] | None:
         if by_origin(ours) != by_origin(statement.changes):

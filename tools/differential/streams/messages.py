@@ -96,9 +96,8 @@ def decode(messages: Iterable[bytes]) -> Iterator[Change]:
             case 'I' | 'U' | 'D':
                 yield relations[fields.number(4)].change({'I': 'insert', 'U': 'update', 'D': 'delete'}[kind], fields)
             case 'T':
-                # distdb sends no flags for CASCADE and RESTART IDENTITY.
-                count, _ = fields.number(4), fields.read(1)
-                yield from (Change('truncate', relations[fields.number(4)].name) for _ in range(count))
+                count, options = fields.number(4), (('options', str(fields.number(1))),)
+                yield from (Change('truncate', relations[fields.number(4)].name, new=options) for _ in range(count))
             case 'M':
                 _, prefix, content = fields.read(8), fields.name(), fields.value()
                 yield Change('immediate message' if is_immediate else 'message', prefix, new=(('content', content),))

@@ -30,7 +30,8 @@ class Table:
     # Whether column u is unique, and whether that is checked at once in PostgreSQL.
     has_unique: bool = False
     is_deferrable: bool = False
-    has_reference: bool = False
+    # The table that column r refers to.
+    parent: str = ''
     # The keys that probably exist.
     keys: list[int] = field(default_factory=lambda: list(range(1, KEYS + 1)))
 
@@ -94,15 +95,17 @@ class Schema:
         keys = [(it, 'id') for it in self.tables if it.key == 'id'] + [(it, 'u') for it in self.tables if it.has_unique and not it.is_deferrable]
         if keys and dice.chance(0.3 if len(self.tables) == 1 else 0.9):
             parent, column = dice.choice(keys)
-            parent.is_parent = table.has_reference = True
+            parent.is_parent, table.parent = True, parent.name
             actions = [dice.pick('CASCADE', 'CASCADE', 'SET NULL', 'SET DEFAULT') for _ in range(2)]
             self.setup.append(f'ALTER TABLE {table.name} ADD FOREIGN KEY (r) REFERENCES {parent.name} ({column}) '
                               f'ON DELETE {actions[0]} ON UPDATE {actions[1]}')
 
     def first_rows(self, table: Table) -> str:
         body = 'CASE WHEN g % 3 = 0 THEN long_text(g) END' if self.has_long_values else 'NULL'
+        # PostgreSQL visits the rows in this order, and distdb in that of its partitions and keys.
+        keys = self.dice.pick(f'1, {KEYS}', f'{KEYS}, 1, -1')
         return (f"INSERT INTO {table.name} (id, u, s, n, r, body) SELECT g, g, 's' || g, g % 3, nullif(g / 2, 0), {body} "
-                f'FROM generate_series(1, {KEYS}) g')
+                f'FROM generate_series({keys}) g')
 
     def column_list(self, table: Table) -> str:
         if table.identity == '*' or self.dice.chance(0.7):
@@ -131,6 +134,7 @@ class Schema:
         self.setup.append(f'CREATE PUBLICATION {name} FOR {tables} WITH ({options})')
 
     def add_routines(self, table: str) -> None:
+        self.setup.append(f'CREATE VIEW {table}_view AS SELECT * FROM {table} WHERE n < 4')
         self.setup.append(f'CREATE FUNCTION {table}_bump(int) RETURNS int LANGUAGE sql AS '
                           f'$$UPDATE {table} SET n = n + 1 WHERE id = $1; SELECT $1$$')
 

@@ -44,10 +44,8 @@ class Stream:
 class Server:
     def __init__(self, name: str, nodes: list[str]) -> None:
         self.name = name
-        limits = '-c lock_timeout=5ms -c jit=off' if name == POSTGRES else ''
-        self.nodes = [rf"{node} options='{limits} -c default_transaction_isolation=read\\ committed'" for node in nodes]
+        self.nodes = [rf"{node} options='-c jit=off -c default_transaction_isolation=read\\ committed'" for node in nodes]
         self.observer = Session(self.nodes[-1])
-        self.rows('SET lock_timeout = 0')
         self.sessions: dict[str, Session] = {}
         self.readers = itertools.cycle(self.nodes)
         if name == POSTGRES and (self.observer.connection.info.server_version < 180000 or self.rows('SHOW wal_level') != [('logical',)]):
@@ -83,6 +81,9 @@ class Server:
         self.sessions = {name: Session(node, unblock) for name, node in zip(SESSIONS, itertools.cycle(self.nodes))}
         results: list[Result] = []
         try:
+            if self.name == POSTGRES:
+                for session in self.sessions.values():
+                    session.query("SET lock_timeout = '20ms'")
             for end, step in enumerate(steps, 1):
                 if step.ending in (Ending.SYNC, Ending.FLUSH):
                     if self.name == POSTGRES and len(results) in waits:

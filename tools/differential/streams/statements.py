@@ -8,6 +8,8 @@ from writes.schema import Dice
 from .schema import KEYS, Schema, Table
 
 COLUMNS = 'id, u, s, n, r, body'
+# Not OTHERS, which would hide the errors that only one server has to give.
+CAUGHT = 'raise_exception OR check_violation OR unique_violation'
 Maker = Callable[[], str]
 
 
@@ -27,7 +29,7 @@ class Statements:
         # Swarm testing: each script favours other kinds, so that rare ones meet more often than with fixed weights.
         self.writes = [(weight * dice.choice((0.2, 1, 1, 3)), maker) for weight, maker in (
             (6, self.insert), (8, self.update), (4, self.update_key), (2, self.pass_values), (3, self.delete), (3, self.upsert),
-            (2, self.merge), (2, self.with_writes), (3, self.outbox), (2, self.unpublished), (0.3, self.truncate))]
+            (2, self.merge), (1, self.with_join), (2, self.with_writes), (3, self.outbox), (2, self.unpublished), (0.3, self.truncate))]
 
     def one_of(self, *options: tuple[float, Maker]) -> str:
         return self.dice.choices([maker for _, maker in options], [weight for weight, _ in options])[0]()
@@ -51,8 +53,9 @@ class Statements:
 
     def filter(self) -> str:
         if self.dice.chance(0.6):
-            return self.by_key()
-        return self.dice.pick(f'id IN ({self.old_key()}, {self.old_key()}, {self.old_key()})', f'id < ${{{self.dice.randint(2, KEYS)}}}',
+            return self.by_key() + ' AND n <> ${1}' * self.dice.chance(0.2)
+        return self.dice.pick(f'id = ${{{self.old_key()}}}', f'id IN (SELECT id + 1 FROM {self.table.name} WHERE id < 4)',
+                              f'id IN ({self.old_key()}, {self.old_key()}, {self.old_key()})', f'id < ${{{self.dice.randint(2, KEYS)}}}',
                               f'u = ${{{self.old_key()}}}', f'id % 3 = {self.dice.randrange(3)}', f'id >= ${{{self.old_key()}}}')
 
     def body(self) -> str:
@@ -61,9 +64,12 @@ class Statements:
         return self.dice.pick('${NULL}', "${'short'}")
 
     def row(self, key: int) -> str:
-        reference = self.dice.choice(range(1, KEYS + 1)) if self.table.has_reference and self.dice.chance(0.25) else 'NULL'
+        reference = self.dice.choice(range(1, KEYS + 1)) if self.table.parent and self.dice.chance(0.25) else 'NULL'
         unique = self.fresh() if key <= KEYS or self.dice.chance(0.5) else key
         return f"(${{{key}}}, ${{{unique}}}, ${{'s{self.fresh()}'}}, ${{{self.dice.randint(0, 4)}}}, ${{{reference}}}, {self.body()})"
+
+    def target(self) -> str:
+        return self.table.name + '_view' * (self.table in self.schema.tables and self.dice.chance(0.08))
 
     def returning(self) -> str:
         return ' RETURNING id, n' * self.dice.chance(0.15)
@@ -89,7 +95,7 @@ class Statements:
                               f'body = {self.body()}', "body = body || 'x'", 's = upper(s)', "s = s || 'x'", 'u = u + 1000')
 
     def update(self) -> str:
-        return f'UPDATE {self.table.name} SET {self.assignment()} WHERE {self.filter()}{self.returning()}'
+        return f'UPDATE {self.target()} SET {self.assignment()} WHERE {self.filter()}{self.returning()}'
 
     def update_key(self) -> str:
         """Changes the primary key or a unique column, without a conflict."""
@@ -116,7 +122,7 @@ class Statements:
     def delete(self) -> str:
         key = self.old_key()
         if self.dice.chance(0.25):
-            return f'DELETE FROM {self.table.name} WHERE {self.filter()}{self.returning()}'
+            return f'DELETE FROM {self.target()} WHERE {self.filter()}{self.returning()}'
         self.table.keys = [it for it in self.table.keys if it != key]
         return f'DELETE FROM {self.table.name} WHERE {self.by_key(key)}{self.returning()}'
 
@@ -139,6 +145,11 @@ class Statements:
         clauses.append(f'WHEN MATCHED THEN UPDATE SET {dice.pick("n = t.n + 1", "u = v.u", "id = v.u")}')
         clauses += ["WHEN NOT MATCHED THEN INSERT (id, u, s) VALUES (v.id, v.u, 's' || v.u)"] * dice.chance(0.8)
         return f'MERGE INTO {self.table.name} t USING (VALUES {rows}) v (id, u) ON t.id = v.id {" ".join(clauses)}'
+
+    def with_join(self) -> str:
+        name, source = self.table.name, f'(VALUES ({self.old_key()}), ({self.old_key()})) v (id)'
+        return self.dice.pick(f'UPDATE {name} t SET n = n + 1 FROM {source} WHERE t.id = v.id',
+                              f'DELETE FROM {name} t USING {source} WHERE t.id = v.id')
 
     def with_writes(self) -> str:
         name = self.table.name
@@ -165,7 +176,7 @@ class Statements:
         if self.dice.chance(0.5):
             return f'TRUNCATE {self.dice.pick("outbox", "log", "outbox, log, aside.hidden")}'
         self.table.keys = []
-        return f'TRUNCATE {self.table.name} CASCADE'
+        return f'TRUNCATE {self.table.name}{" RESTART IDENTITY" * self.dice.chance(0.3)} CASCADE'
 
     def copy(self) -> str:
         lines = ';'.join(f'{self.new_key()},{self.fresh()},s{self.fresh()}' for _ in range(self.dice.choice((1, 3, 5))))
@@ -192,7 +203,11 @@ class Statements:
         for _ in range(self.dice.randint(1, 3)):
             if depth < 2 and self.dice.chance(0.35):
                 body, failure = self.routine_statements(depth + 1), self.dice.pick('', "RAISE 'undone';", "RAISE 'undone';")
-                statements.append(f'BEGIN {body} {failure} EXCEPTION WHEN OTHERS THEN {self.dice.pick("NULL;", self.routine_statements(2))} END;')
+                statements.append(f'BEGIN {body} {failure} EXCEPTION WHEN {CAUGHT} THEN {self.dice.pick("NULL;", self.routine_statements(2))} END;')
+            elif self.dice.chance(0.15):
+                key, name = f'{self.fresh() * 1000} - i', self.table.name
+                step = self.dice.pick(f"INSERT INTO {name} (id, u, s) VALUES ({key}, {key}, 's' || {key})", f'UPDATE {name} SET n = i WHERE id = i / 2')
+                statements.append(f'FOR i IN 1..4 LOOP /*border*/ {step}; END LOOP;')
             elif self.schema.has_messages and self.dice.chance(0.2):
                 statements.append(f'/*border*/ {self.message("PERFORM")};')
             else:
@@ -210,19 +225,25 @@ class Statements:
         return [f'CREATE OR REPLACE PROCEDURE batches() LANGUAGE plpgsql AS $$BEGIN {" ".join(parts)} {self.routine_statements(1)} END$$',
                 'CALL batches()']
 
-    def of_one_row(self) -> list[str]:
-        """Patterns that applications use: an event that is deleted at once, a replaced row, and a swap through a third value."""
+    def pattern(self) -> list[str]:
+        """What applications do, such as an event that is deleted at once, a replaced row, or a swap through a third value."""
         name, key, note = self.table.name, self.old_key(), f"${{'e{self.fresh()}'}}"
+        if (parent := self.table.parent) and self.dice.chance(0.7):
+            # The action of a foreign key meets a row that the transaction has written.
+            target = self.dice.randint(1, KEYS // 2)
+            return [f'UPDATE {name} SET n = n + ${{1}} WHERE r = ${{{target}}}',
+                    self.dice.pick(f'DELETE FROM {parent}', f'UPDATE {parent} SET id = -id, u = -u') + f' WHERE id = ${{{target}}}']
         swap = [f'UPDATE {name} SET u = ${{{new}}} WHERE u = ${{{old}}}' for old, new in ((1, 0), (2, 1), (0, 2))]
         return self.dice.choice([
             [self.update(), f'INSERT INTO outbox VALUES ({note})', f'DELETE FROM outbox WHERE note = {note}'],
             [f'DELETE FROM {name} WHERE {self.by_key(key)}', f'INSERT INTO {name} ({COLUMNS}) VALUES {self.row(key)}'],
-            [f'UPDATE {name} SET {self.assignment()} WHERE {self.by_key(key)}' for _ in range(3)], swap])
+            [f'UPDATE {name} SET {self.assignment()} WHERE {self.by_key(key)}' for _ in range(3)], swap,
+            [self.insert() for _ in range(4)]])
 
     def many_rows(self) -> list[str]:
         """More changes than fit in the buffers of a transaction or a reader."""
         dice, name = self.dice, self.table.name
-        count, start = dice.choice((300, 2000, 6000)), next(self.numbers) * 100_000
+        count, start = dice.choice((300, 2000, 10_000)), next(self.numbers) * 100_000
         rows = f'WHERE id BETWEEN {start} AND {start + count}'
         changes = [f'UPDATE {name} SET n = n + 1 {rows}', f'UPDATE {name} SET id = {2 * start + 2 * count + 1} - id {rows} AND id % 2 = 0',
                    f'DELETE FROM {name} {rows} AND id % 3 = 0', self.write()]
