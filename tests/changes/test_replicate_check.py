@@ -79,6 +79,32 @@ def settings(servers: Servers) -> None:
     assert node.value("SHOW timezone") == "UTC"
 
 
+def a_setting_that_changes_later(servers: Servers) -> None:
+    it = Replication(servers, servers.postgres(), servers.node(), "shop").create(SMALL)
+    it.follow()
+    it.on_source("ALTER DATABASE shop SET work_mem = '8MB'")
+    it.run("--compare")
+    it.on_source("ALTER DATABASE shop SET timezone = 'Asia/Tokyo'")
+    for action in ["--compare", "--finish"]:
+        assert_says(it.refusal(action), "since the copy: timezone of all roles in the database\n", ACCEPT)
+    assert_says(it.run("--finish", ACCEPT), "warning: settings of the source have changed", "Finished")
+
+
+def a_schema_with_the_name_of_the_role(servers: Servers) -> None:
+    it = Replication(servers, servers.postgres(), servers.node(), "shop", "app").create("""
+        CREATE ROLE app LOGIN REPLICATION;
+        GRANT CREATE ON DATABASE shop TO app;
+        SET ROLE app;
+        CREATE SCHEMA app;
+        CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE LANGUAGE sql RETURN 2 * n;
+        CREATE FUNCTION more(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN twice(n); END';
+        CREATE TABLE t (id int PRIMARY KEY, r regclass, n int GENERATED ALWAYS AS (more(id)) STORED);
+        INSERT INTO t VALUES (1, 't')""")
+    it.follow()
+    it.on_source("SET ROLE app; INSERT INTO t VALUES (2, 't')")
+    assert_says(it.run("--finish"), "Finished")
+
+
 def settings_of_distdb(servers: Servers) -> None:
     source, target = servers.node(), servers.node()
     source.sql("ALTER SYSTEM SET timezone = 'Europe/Paris'")
@@ -146,6 +172,17 @@ def constraints_of_partitions(servers: Servers) -> None:
     it.on_target("CREATE PUBLICATION back FOR ALL TABLES; INSERT INTO log VALUES (11); DELETE FROM log")
 
 
+def a_trigger_of_one_partition(servers: Servers) -> None:
+    it = Replication(servers, servers.postgres(), servers.node(), "shop").create("""
+        CREATE TABLE p (k int PRIMARY KEY) PARTITION BY RANGE (k);
+        CREATE TABLE p1 PARTITION OF p FOR VALUES FROM (0) TO (10);
+        CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+        CREATE TRIGGER skipping BEFORE INSERT ON p FOR EACH ROW EXECUTE FUNCTION skip()""")
+    it.run("--check")
+    it.on_source("ALTER TABLE p1 DISABLE TRIGGER skipping")
+    assert_says(it.refusal("--check"), "changes answers: trigger skipping on public.p1", ACCEPT)
+
+
 def a_hosted_source(servers: Servers) -> None:
     postgres, node = servers.postgres(), servers.node()
     postgres.sql("""
@@ -203,10 +240,13 @@ def leaving_out_parts_of_distdb(servers: Servers) -> None:
 TESTS = [
     locales,
     settings,
+    a_setting_that_changes_later,
+    a_schema_with_the_name_of_the_role,
     settings_of_distdb,
     stems_and_generated_columns,
     a_generated_column_that_differs_later,
     constraints_of_partitions,
+    a_trigger_of_one_partition,
     a_hosted_source,
     leaving_out_parts_of_distdb,
 ]

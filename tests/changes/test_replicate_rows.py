@@ -184,6 +184,25 @@ def changes_that_the_target_refuses(servers: Servers) -> None:
     assert it.on_target(checks) == [(False, "said"), (False, None), (True, None)]
 
 
+def checks_that_fail_in_the_target(servers: Servers) -> None:
+    it = Replication(servers, servers.postgres(), servers.node(), "shop").create("""
+        CREATE FUNCTION recent(d timestamptz) RETURNS bool LANGUAGE plpgsql AS
+            $$BEGIN IF d < now() THEN RAISE 'too old'; END IF; RETURN true; END$$;
+        CREATE DOMAIN moment AS timestamptz CONSTRAINT raising CHECK (recent(VALUE));
+        CREATE TABLE t (id int PRIMARY KEY CONSTRAINT plain CHECK (id > 0), at moment,
+            tenant int CONSTRAINT own CHECK (tenant = current_setting('app.tenant')::int));
+        CREATE DOMAIN future AS timestamptz CONSTRAINT ahead CHECK (VALUE >= now());
+        CREATE TABLE plans (id int PRIMARY KEY, days future[]);
+        INSERT INTO plans SELECT n, CASE n WHEN 100 THEN ARRAY[now()] END FROM generate_series(1, 100) n""")
+    follower = it.follow()
+    it.on_source("SET app.tenant = 7; INSERT INTO t VALUES (1, now(), 7)")
+    it.wait_for_changes(follower)
+    assert follower.output().count("is left out until --finish") == 3, follower.output()
+    assert_says(it.run("--finish"), "the validation of constraint own", "Finished")
+    checks = it.on_target("SELECT conname, convalidated FROM pg_constraint WHERE conname ~ '^(ahead|own|plain|raising)$' ORDER BY 1")
+    assert checks == [("ahead", False), ("own", False), ("plain", True), ("raising", False)]
+
+
 def only_the_table_of_a_bad_row_is_copied_again(servers: Servers) -> None:
     """No question of the check finds an infinite interval within a composite value."""
     it = Replication(servers, servers.postgres(), servers.node(cores=2), "shop").create(f"""{BUSY};
@@ -191,20 +210,22 @@ def only_the_table_of_a_bad_row_is_copied_again(servers: Servers) -> None:
         CREATE TABLE a (id int PRIMARY KEY, span span, note text DEFAULT repeat('x', 500));
         INSERT INTO a SELECT n, ROW(CASE n WHEN 2000 THEN interval 'infinity' END)::span FROM generate_series(1, 9000) n;
         CREATE TABLE b (id int PRIMARY KEY CONSTRAINT known REFERENCES a);
+        ALTER TABLE a ADD later int, ALTER later SET DEFAULT 0, ADD CONSTRAINT filled NOT NULL later NOT VALID;
         INSERT INTO b VALUES (1)""")
     for _ in range(2):
         assert_says(it.refusal(), "cannot copy public.a: an infinite interval", "only this table again")
     assert it.on_target("SELECT count(*) FROM b") == [(1,)]
     with writers(it):
-        it.on_source("UPDATE a SET span = NULL WHERE id = 2000")
+        it.on_source("UPDATE a SET span = NULL, later = 0 WHERE id = 2000")
         follower = it.follow()
         it.on_source("INSERT INTO a VALUES (0, ROW('infinity')); INSERT INTO b VALUES (0)")
         assert follower.wait() != 0
         assert_says(follower.output(), "cannot apply a change to public.a", "only this table again")
-        it.on_source("UPDATE a SET span = NULL WHERE id < 9")
+        it.on_source("UPDATE a SET span = NULL, later = 0 WHERE id < 9")
         assert_says(it.run("--compare"), "Copying public.a again", "The tables are equal")
     assert "carried over" not in it.run("--finish")
     assert it.on_target("SELECT convalidated FROM pg_constraint WHERE conname = 'known'") == [(True,)]
+    assert it.on_target("SELECT convalidated FROM pg_constraint WHERE conname = 'filled'") == [(False,)]
 
 
 def sequences_after_giving_up(servers: Servers) -> None:
@@ -233,6 +254,7 @@ TESTS = [
     the_check_finds_rows_beyond_limits,
     old_rows_that_break_constraints,
     changes_that_the_target_refuses,
+    checks_that_fail_in_the_target,
     only_the_table_of_a_bad_row_is_copied_again,
     sequences_after_giving_up,
 ]

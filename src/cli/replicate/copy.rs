@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     Error, Result,
+    base::sqlstate::SqlState,
     cli::{
         pg::{Connection, Event},
         progress,
@@ -41,7 +42,7 @@ const SUSPENSIONS: &str = "\
 pub const EXPIRING_TABLES: &str =
     "SELECT oid::regclass FROM pg_class WHERE EXISTS (SELECT FROM unnest(reloptions) o WHERE o LIKE 'ttl=%')";
 
-/// Returns why the first table was set aside, if one was. The copy is committed all the same.
+/// Returns why the first table was set aside, if the user must change a row. The copy is committed all the same.
 pub fn copy(servers: &Servers, source: &mut Source, plan: &Plan, state: &State) -> Result<Option<Error>> {
     // A session of its own, because the items change settings and an error may leave it within COPY.
     let target = &mut servers.target()?;
@@ -58,6 +59,7 @@ pub fn copy(servers: &Servers, source: &mut Source, plan: &Plan, state: &State) 
     List::LOSSES.store(target, &plan.trial.losses)?;
     List::DIFFERENCES.store(target, &plan.trial.differences)?;
     List::RECOMPUTED.store(target, &plan.trial.recomputed)?;
+    List::SETTINGS.store(target, plan.settings.iter().flat_map(|(object, hash)| [object, hash]))?;
     plan.exclusions.store(target)?;
     // The plan is older than the snapshot. The check may wait behind a statement that waits for the snapshot's locks.
     source.connection.query("SET lock_timeout = '5s'")?;
@@ -78,12 +80,15 @@ pub fn copy(servers: &Servers, source: &mut Source, plan: &Plan, state: &State) 
                 Ok(count) => rows += count,
                 Err(error) => {
                     let error = during(format!("cannot copy {}", table.name))(error);
-                    if !set_aside::is_cause(&error) {
+                    if !set_aside::is_cause_in_copy(&error) {
                         return Err(error);
                     }
                     tell(format!("warning: {}; going on with the other tables", error.message()));
                     List::SET_ASIDE.store(target, [&table.target])?;
-                    first_refusal.get_or_insert(error.with_hint(set_aside::HINT));
+                    // The follower postpones a domain's check, and copies the table again.
+                    if error.state() != SqlState::CHECK_VIOLATION {
+                        first_refusal.get_or_insert(error.with_hint(set_aside::HINT));
+                    }
                 }
             }
             if left.is_empty() {
@@ -128,12 +133,12 @@ pub fn copy_rows(
                 target.copy_end(Some("the source failed"))?;
                 let _ = target.finish();
                 // The snapshot is lost, so no other table can be copied.
-                return Err(if set_aside::is_cause(&error) { refusal(error.message()) } else { error });
+                return Err(if set_aside::is_cause_in_copy(&error) { refusal(error.message()) } else { error });
             }
         }
         if is_complete || chunk.len() >= CHUNK_BYTES {
             if let Err(error) = send(target, &chunk, || Ok(())) {
-                if !is_complete && set_aside::is_cause(&error) {
+                if !is_complete && set_aside::is_cause_in_copy(&error) {
                     snapshot.finish()?;
                 }
                 return Err(error);

@@ -1,7 +1,9 @@
 //! Ends a replication. A follower may run meanwhile: it then applies the last changes, and goes on if this fails.
 
 use super::{
-    Options, PAUSE_STEP, compare,
+    Options, PAUSE_STEP,
+    answers::settings,
+    compare,
     copy::EXPIRING_TABLES,
     follow::{self, Until},
     postponed, refusal,
@@ -30,6 +32,7 @@ pub fn finish(servers: &Servers, target: &mut Connection, state: State, options:
     require_copy(&state)?;
     let source = &mut servers.source()?;
     let copied = Copied::load(source, target, &state)?;
+    settings::require_same(servers, source, target, options)?;
     require_no_writer(source, &copied.tables)?;
     tell("Waiting for the last changes.");
     let catch_up = |source: &mut Source, target: &mut Connection| {

@@ -12,7 +12,7 @@ use super::{
     value, values,
 };
 use crate::{Error, Result, base::sqlstate::SqlState, cli::pg::Connection};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub struct Plan {
     /// With all losses and differences.
@@ -21,6 +21,8 @@ pub struct Plan {
     pub tables: Vec<Table>,
     pub exclusions: Exclusions,
     pub fingerprint: BTreeSet<String>,
+    /// As [`settings::fingerprint`] gives them.
+    pub settings: BTreeMap<String, String>,
     pub has_owners: bool,
 }
 
@@ -36,8 +38,9 @@ impl Plan {
         let (exclusions, inaccessible) = Exclusions::choose(source, options)?;
         let read = Schema::read(source, options.has_owners, &exclusions);
         let mut schema = read.map_err(during("cannot read the source's schema"))?;
-        let settings = settings::items(servers, source, &schema.items, options.has_owners);
-        schema.items.extend(settings.map_err(during("cannot read the settings"))?);
+        let settings = settings::fingerprint(servers, source).map_err(during("cannot read the settings"))?;
+        let items = settings::items(servers, source, &schema.items, options.has_owners);
+        schema.items.extend(items.map_err(during("cannot read the settings"))?);
         let mut trial = Trial::run(source, target, &schema)?;
         let rows = trial.items.iter().filter(|item| item.kind == Kind::Rows);
         let copied = BTreeSet::from_iter(rows.map(|item| &item.text));
@@ -58,7 +61,14 @@ impl Plan {
         trial.differences.iter().for_each(|difference| tell(format!("changes answers: {difference}")));
         require_identities(&tables)?;
         require_consent(&trial, options)?;
-        Ok(Plan { trial, tables, exclusions, fingerprint: schema.fingerprint, has_owners: options.has_owners })
+        Ok(Plan {
+            trial,
+            tables,
+            exclusions,
+            fingerprint: schema.fingerprint,
+            settings,
+            has_owners: options.has_owners,
+        })
     }
 }
 

@@ -4,7 +4,7 @@
 //! refusing new rows.
 
 use super::{
-    during,
+    during, is_transient,
     schema::Item,
     servers::Servers,
     state::{List, State},
@@ -36,11 +36,33 @@ const OBSTACLES: &str = "\
             || pg_get_constraintdef(c.oid), pg_get_indexdef(indexrelid)), \
         format('COMMENT ON INDEX %s IS ', indexrelid::regclass) || quote_literal(obj_description(indexrelid, 'pg_class')) \
     FROM pg_index JOIN pg_class i ON i.oid = indexrelid LEFT JOIN pg_constraint c ON conindid = indexrelid AND contype IN ('u', 'x') \
-    WHERE NOT indisprimary";
+    WHERE NOT indisprimary \
+    UNION ALL SELECT format(' %s: null value ', conrelid::regclass), format(' in column \"%s\" of ', attname), \
+        format('constraint %I on %s', conname, conrelid::regclass), format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname), \
+        format('ALTER TABLE %s ADD CONSTRAINT %I %s', conrelid::regclass, conname, pg_get_constraintdef(c.oid)), \
+        format('COMMENT ON CONSTRAINT %I ON %s IS ', conname, conrelid::regclass) || quote_literal(obj_description(c.oid, 'pg_constraint')) \
+    FROM pg_constraint c JOIN pg_attribute ON attrelid = conrelid AND attnum = conkey[1] \
+    WHERE NOT convalidated AND pg_get_constraintdef(c.oid) LIKE 'NOT NULL %'";
+
+/// The checks that call a user's routine or read a setting, which can fail in another session than the writer's. Each has a table
+/// that it applies to, and its name in [`OBSTACLES`].
+const FALLIBLE_CHECKS: &str = "\
+    SELECT u.oid::regclass, format('constraint %I on %s', conname, \
+        CASE WHEN conrelid = 0 THEN 'domain ' || contypid::regtype::text ELSE conrelid::regclass::text END) \
+    FROM (SELECT * FROM pg_constraint c WHERE contype = 'c' AND (strpos(pg_get_constraintdef(c.oid), 'current_setting(') > 0 \
+        OR EXISTS (SELECT FROM pg_proc WHERE pronamespace <> 'pg_catalog'::regnamespace \
+            AND strpos(pg_get_constraintdef(c.oid), '.' || quote_ident(proname) || '(') > 0))) c, \
+        LATERAL (SELECT conrelid WHERE conrelid <> 0 UNION SELECT attrelid FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
+            WHERE contypid <> 0 AND contypid IN (t.oid, typelem, typbasetype)) u (oid) \
+    ORDER BY conrelid = 0";
 
 /// Creates an object within the copy's transaction, or postpones it.
 pub fn define(target: &mut Connection, item: &Item) -> Result<()> {
     let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| item.text.starts_with(prefix));
+    // The copy of another database may create the same role at this moment. A second try then finds it.
+    if item.text.contains("THEN CREATE ROLE ") && try_statement(target, &item.text)?.is_none() {
+        return Ok(());
+    }
     // The others of these fail if their index or constraint is postponed.
     let may_wait = starts(&["CREATE INDEX ", "CREATE UNIQUE INDEX ", "ALTER INDEX ", "COMMENT ON "])
         || starts(&["ALTER TABLE ", "ALTER DOMAIN "])
@@ -82,17 +104,31 @@ fn postpone(target: &mut Connection, object: &str, statement: &str, why: &str) -
 
 /// Drops and postpones the check or index that has refused a change of the stream. Returns whether there is one.
 pub fn make_way(servers: &Servers, error: &Error) -> Result<bool> {
-    if ![SqlState::CHECK_VIOLATION, SqlState::PROGRAM_LIMIT_EXCEEDED].contains(&error.state()) {
+    let names_obstacle = [SqlState::CHECK_VIOLATION, SqlState::NOT_NULL_VIOLATION, SqlState::PROGRAM_LIMIT_EXCEEDED]
+        .contains(&error.state());
+    let after_work =
+        ["cannot apply a change to ", "cannot copy "].iter().find_map(|it| error.message().strip_prefix(it));
+    let unexplained =
+        after_work.filter(|_| !names_obstacle && !is_transient(error) && !error.state().as_str().starts_with("23"));
+    if !names_obstacle && unexplained.is_none() {
         return Ok(false);
     }
     let target = &mut servers.target()?;
     let state = State::following(target)?.begin(target)?;
-    // The detail of a violated check has the row's values.
-    let detail = error.detail().filter(|_| error.state() != SqlState::CHECK_VIOLATION).unwrap_or_default();
+    // The detail of a violated constraint has the row's values.
+    let detail = error.detail().filter(|_| error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED).unwrap_or_default();
     let said = printable(&format!("{} {detail}", error.message()));
     let is_said = |text: &str| said.contains(&printable(text));
     let obstacles: Vec<[String; 6]> = target.texts(OBSTACLES)?;
-    let found = obstacles.into_iter().find(|[holder, name, ..]| is_said(holder) && is_said(name));
+    let found = match unexplained {
+        None => obstacles.into_iter().find(|[holder, name, ..]| is_said(holder) && is_said(name)),
+        // An error within a check does not name it, so the table's suspects go one by one.
+        Some(rest) => {
+            let suspects: Vec<[String; 2]> = target.texts(FALLIBLE_CHECKS)?;
+            let suspect = suspects.into_iter().find(|[table, _]| rest.starts_with(&printable(&format!("{table}: "))));
+            suspect.and_then(|[_, suspect]| obstacles.into_iter().find(|[_, _, object, ..]| *object == suspect))
+        }
+    };
     let Some([_, _, object, removal, definition, comment]) = found else { return Ok(false) };
     if try_statement(target, &removal)?.is_some() {
         return Ok(false);

@@ -4,7 +4,9 @@
 //! it up to exactly that position, and takes a snapshot of the target. Then the follower goes on, beside the comparison.
 
 use super::{
-    Options, compare, finish,
+    Options,
+    answers::settings,
+    compare, finish,
     follow::{self, Until},
     pgoutput::Lsn,
     postponed, refusal,
@@ -21,6 +23,7 @@ pub fn compare(servers: &Servers, target: &mut Connection, state: &State, option
     finish::require_copy(state)?;
     let source = &mut servers.source()?;
     let copied = Copied::load(source, target, state)?;
+    settings::require_same(servers, source, target, options)?;
     tell("Waiting for the target to catch up.");
     // So that the source need not hold its snapshot during a long backlog.
     let now = source.position()?;

@@ -6,8 +6,9 @@ use crate::{
     base::sqlstate::SqlState,
     cli::{
         dump,
-        pg::{Connection, Target, literal},
+        pg::{Connection, Target, identifier, literal},
     },
+    sql::settings::schema_names,
 };
 use std::{cell::Cell, time::Duration};
 
@@ -76,7 +77,7 @@ impl Servers {
     pub fn source(&self) -> Result<Source> {
         let mut connection = Connection::open(&self.source).map_err(source_refused)?;
         self.were_reached.set(true);
-        let path = literal(&value(&mut connection, "SHOW search_path")?);
+        let path = literal(&search_path(&mut connection)?);
         configure(&mut connection)?;
         let number: u32 = value(&mut connection, "SHOW server_version_num")?.parse().unwrap_or(0);
         let postgres_version = (!is_distdb(&mut connection)?).then_some(number / 10_000);
@@ -137,6 +138,14 @@ fn configure(connection: &mut Connection) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// With the role's name in place of `$user`, which in the target would mean another role.
+fn search_path(source: &mut Connection) -> Result<String> {
+    let (path, user) = (value(source, "SHOW search_path")?, value(source, "SELECT current_user")?);
+    let Some(names) = schema_names(&path).filter(|names| names.iter().any(|it| it == "$user")) else { return Ok(path) };
+    let names = names.iter().filter(|it| !it.is_empty()).map(|it| identifier(if it == "$user" { &user } else { it }));
+    Ok(Vec::from_iter(names).join(", "))
 }
 
 fn is_distdb(connection: &mut Connection) -> Result<bool> {

@@ -25,6 +25,11 @@ pub fn is_cause(error: &Error) -> bool {
     error.state().as_str().starts_with("22") || states.contains(&error.state())
 }
 
+/// The same for a copy. Its table has no other rows, so a violated constraint cannot mean that someone has written to the target.
+pub fn is_cause_in_copy(error: &Error) -> bool {
+    is_cause(error) || ["23", "P0"].iter().any(|class| error.state().as_str().starts_with(class))
+}
+
 /// Sets the table aside that has refused a change of the stream, if that is the error.
 pub fn after(servers: &Servers, error: Error) -> Result<()> {
     if !is_cause(&error) {
@@ -62,7 +67,7 @@ pub fn copy_again(servers: &Servers, source: &mut Source, target: &mut Connectio
     for table in &tables {
         copy::copy_rows(&mut snapshot, target, table, &mut meter).map_err(|error| {
             let error = during(format!("cannot copy {}", table.target))(error);
-            if is_cause(&error) { error.with_hint(HINT) } else { error }
+            if is_cause_in_copy(&error) { error.with_hint(HINT) } else { error }
         })?;
     }
     meter.bar.finish_and_clear();

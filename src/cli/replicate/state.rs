@@ -157,6 +157,8 @@ impl List {
     pub const DIFFERENCES: List = List("difference");
     /// The generated columns among them, which are not compared.
     pub const RECOMPUTED: List = List("recomputed");
+    /// In turns, a setting of the source and the hash of its value.
+    pub const SETTINGS: List = List("setting");
     /// In turns, an object that the rows did not fit and the statement that creates it.
     pub const POSTPONED: List = List("postponed");
     /// The tables of the target that must be copied again.

@@ -7,15 +7,17 @@ use crate::{
     cli::{
         pg::{Connection, identifier, literal},
         replicate::{
-            samples,
+            Options, refusal, samples,
             schema::{Item, Kind},
             servers::{Servers, Source},
-            value, values,
+            state::List,
+            tell, value, values,
         },
     },
     sql::settings::schema_names,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The settings that decide what a statement returns, or whether it fails.
 const DECISIVE: &str = "timezone timezone_abbreviations datestyle intervalstyle extra_float_digits bytea_output array_nulls \
@@ -29,6 +31,7 @@ const DECISIVE: &str = "timezone timezone_abbreviations datestyle intervalstyle 
 const IS_USER: &str = "rolcanlogin AND has_database_privilege(r.oid, current_database(), 'CONNECT')";
 /// After all definitions, since a value can name one.
 const PHASE: u8 = u8::MAX;
+const OF_SERVER: &str = " of the server";
 
 /// A value of ALTER DATABASE or ALTER ROLE.
 struct Stored {
@@ -57,11 +60,63 @@ fn stored(connection: &mut Connection) -> Result<Vec<Stored>> {
     Ok(rows.into_iter().filter_map(parse).collect())
 }
 
+fn is_custom(name: &str) -> bool {
+    name.contains('.') && !name.starts_with("distdb.")
+}
+
+fn is_decisive(name: &str) -> bool {
+    is_custom(name) || DECISIVE.split(' ').any(|it| it == name)
+}
+
+/// The hashes of the source's decisive settings, by their names for the user.
+pub fn fingerprint(servers: &Servers, source: &mut Source) -> Result<BTreeMap<String, String>> {
+    let mut found = BTreeMap::new();
+    for it in stored(&mut source.connection)?.into_iter().filter(|it| is_decisive(&it.name)) {
+        let holder = if it.role.is_empty() { "all roles".to_owned() } else { format!("role {}", it.role) };
+        let place = if it.is_for_database { " in the database" } else { "" };
+        found.insert(format!("{} of {holder}{place}", it.name), it.value);
+    }
+    let query = "SELECT lower(name), setting FROM pg_catalog.pg_settings \
+        WHERE source NOT IN ('client', 'session', 'user', 'database', 'database user', 'global')";
+    for [name, value] in servers.plain_sessions()?.0.texts(query)? {
+        found.extend(is_decisive(&name).then(|| (name + OF_SERVER, value)));
+    }
+    found.values_mut().for_each(|value| *value = format!("{:016x}", xxh3_64(value.as_bytes())));
+    Ok(found)
+}
+
+/// The stream has no settings, so this fails if one has changed since the copy, unless the options accept that.
+pub fn require_same(servers: &Servers, source: &mut Source, target: &mut Connection, options: &Options) -> Result<()> {
+    let entries = List::SETTINGS.load(target)?;
+    // Release 0.4 stored none.
+    if entries.is_empty() {
+        return Ok(());
+    }
+    let before =
+        BTreeMap::from_iter(entries.as_chunks::<2>().0.iter().map(|[name, hash]| (name.clone(), hash.clone())));
+    let now = fingerprint(servers, source)?;
+    let has_changed = |name: &&str| match (before.get(*name), now.get(*name)) {
+        (Some(before), Some(now)) => before != now,
+        // A role or a URL can hide the server's value.
+        _ => !name.ends_with(OF_SERVER),
+    };
+    let changed = BTreeSet::from_iter(before.keys().chain(now.keys()).map(String::as_str).filter(has_changed));
+    if changed.is_empty() {
+        return Ok(());
+    }
+    let message = format!("settings of the source have changed since the copy: {}", Vec::from_iter(changed).join("; "));
+    if !options.accepts_differences {
+        return Err(refusal(message).with_hint(
+            "Undo the change. Or make it in the target too, with ALTER DATABASE or ALTER ROLE, and give --accept-differences.",
+        ));
+    }
+    tell(format!("warning: {message}"));
+    Ok(())
+}
+
 /// The items that store the settings, or say why one cannot be stored. `definitions` show which custom settings are read.
 pub fn items(servers: &Servers, source: &mut Source, definitions: &[Item], has_owners: bool) -> Result<Vec<Item>> {
     let (stored, database) = (stored(&mut source.connection)?, identifier(&source.target_database));
-    let is_custom = |name: &str| name.contains('.') && !name.starts_with("distdb.");
-    let is_decisive = |name: &str| is_custom(name) || DECISIVE.split(' ').any(|it| it == name);
     let has_local =
         |role: &str, name: &str| stored.iter().any(|it| it.is_for_database && it.role == role && it.name == name);
     let mut items = Vec::new();

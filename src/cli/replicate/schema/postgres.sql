@@ -252,6 +252,11 @@ items (phase, place, kind, object, holder, text) AS (
     FROM relations r JOIN pg_constraint c ON conrelid = r.oid JOIN pg_trigger ON tgconstraint = c.oid
     WHERE contype = 'f' AND tgenabled = 'D'
     UNION ALL
+    SELECT 8, t.oid, 'difference', format('trigger %I on %s', t.tgname, name), 'table ' || pg_partition_root(r.oid),
+        'it is enabled or disabled for this partition alone, but the target treats all rows of the table alike'
+    FROM relations r JOIN pg_trigger t ON t.tgrelid = r.oid JOIN pg_trigger whole ON whole.oid = t.tgparentid
+    WHERE NOT t.tgisinternal AND t.tgenabled <> whole.tgenabled
+    UNION ALL
     SELECT 7, id, 'define', label, '', pg_get_statisticsobjdef(id) FROM objects WHERE type = 'statistics object'
     UNION ALL
     SELECT 8, t.oid, 'define', format('trigger %I on %s', tgname, name), label, concat(pg_get_triggerdef(t.oid),
