@@ -23,7 +23,7 @@ class Generator:
         # A publication that comes late meets the plans that were made without it.
         late = {sql: self.dice.randrange(TRANSACTIONS) for sql in self.schema.setup if 'PUBLICATION' in sql and self.dice.chance(0.12)}
         steps = self.plain('A', *(it for it in self.schema.setup if it not in late), f"SET default_transaction_isolation = '{self.level}'")
-        large = self.dice.randrange(TRANSACTIONS) if self.dice.chance(0.08) else None
+        large = self.dice.randrange(TRANSACTIONS) if self.dice.chance(0.1) else None
         for number in range(TRANSACTIONS):
             steps += self.plain(self.dice.pick('A', 'B'), *(sql for sql in late if late[sql] == number))
             steps += self.transaction(self.make.many_rows()) if number == large else self.any_transaction()

@@ -47,6 +47,8 @@ class Schema:
         self.has_messages, self.has_long_values = dice.chance(0.5), dice.chance(0.4)
         # Only tables without triggers and foreign keys take the shortest paths.
         has_references, has_triggers = dice.chance(0.4), dice.chance(0.4)
+        # Either may scan a table once for each row.
+        self.rows_max = 300 if has_triggers else 2000 if has_references else 10_000
         for number in range(dice.choice([1, 2, 2, 3])):
             self.add_table(Table(f't{number + 1}'))
             if has_references:

@@ -91,6 +91,8 @@ class Server:
                     results += self.exchange(steps[len(results):end], len(results))
             for session in self.sessions.values():
                 session.query('ROLLBACK')
+        except ConnectionError as error:
+            raise ServerFailure(f'{self.name}, after {len(results)} steps: {error}') from error
         finally:
             for session in self.sessions.values():
                 session.close()

@@ -243,7 +243,7 @@ class Statements:
     def many_rows(self) -> list[str]:
         """More changes than fit in the buffers of a transaction or a reader."""
         dice, name = self.dice, self.table.name
-        count, start = dice.choice((300, 2000, 10_000)), next(self.numbers) * 100_000
+        count, start = min(dice.choice((2000, 10_000, 10_000)), self.schema.rows_max), next(self.numbers) * 100_000
         rows = f'WHERE id BETWEEN {start} AND {start + count}'
         changes = [f'UPDATE {name} SET n = n + 1 {rows}', f'UPDATE {name} SET id = {2 * start + 2 * count + 1} - id {rows} AND id % 2 = 0',
                    f'DELETE FROM {name} {rows} AND id % 3 = 0', self.write()]
