@@ -245,7 +245,7 @@ fn each_transaction_has_the_publications_of_its_time() {
         "CREATE TABLE t (k INT, v INT); ALTER TABLE t REPLICA IDENTITY FULL",
         "INSERT INTO t VALUES (1, 1)
         CREATE PUBLICATION p FOR TABLE t WHERE (v > 5); INSERT INTO t VALUES (2, 6), (3, NULL) => [+2,6]
-        UPDATE t SET v = 7 - v => [-2,6 +1,6]
+        UPDATE t SET v = 7 - v WHERE k = 2; UPDATE t SET v = 7 - v WHERE k <> 2 => [-2,6 +1,6]
         UPDATE t SET v = v + 1; INSERT INTO late VALUES (1) => [1,6>1,7]
         DELETE FROM t => [-1,7]
         ALTER PUBLICATION p SET TABLE late
