@@ -147,7 +147,8 @@ class Statements:
         return f'MERGE INTO {self.table.name} t USING (VALUES {rows}) v (id, u) ON t.id = v.id {" ".join(clauses)}'
 
     def with_join(self) -> str:
-        name, source = self.table.name, f'(VALUES ({self.old_key()}), ({self.old_key()})) v (id)'
+        # For a row that is matched twice, it is open how often a trigger that skips it fires.
+        name, source = self.table.name, f'(SELECT {self.old_key()} UNION SELECT {self.old_key()}) v (id)'
         return self.dice.pick(f'UPDATE {name} t SET n = n + 1 FROM {source} WHERE t.id = v.id',
                               f'DELETE FROM {name} t USING {source} WHERE t.id = v.id')
 
