@@ -183,6 +183,16 @@ def a_trigger_of_one_partition(servers: Servers) -> None:
     assert_says(it.refusal("--check"), "changes answers: trigger skipping on public.p1", ACCEPT)
 
 
+def a_lost_restrictive_policy_hides_all_rows(servers: Servers) -> None:
+    it = Replication(servers, servers.postgres(), servers.node(), "shop").create(f"""{SMALL};
+        CREATE ROLE clerk; GRANT SELECT ON t TO clerk; CREATE TABLE banned (id int); ALTER TABLE t ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY anyone ON t USING (true);
+        CREATE POLICY "not AS RESTRICTIVE" ON t AS RESTRICTIVE USING (id NOT IN (TABLE banned))""")
+    assert_says(move(it, "--exclude-table", "banned", "--skip-unsupported"), "refuses all rows")
+    assert it.on_target("SELECT count(*) FROM t") == [(2,)]
+    assert it.on_target("SET ROLE clerk; SELECT count(*) FROM t") == [(0,)]
+
+
 def a_hosted_source(servers: Servers) -> None:
     postgres, node = servers.postgres(), servers.node()
     postgres.sql("""
@@ -247,6 +257,7 @@ TESTS = [
     a_generated_column_that_differs_later,
     constraints_of_partitions,
     a_trigger_of_one_partition,
+    a_lost_restrictive_policy_hides_all_rows,
     a_hosted_source,
     leaving_out_parts_of_distdb,
 ]

@@ -61,6 +61,12 @@ impl Trial {
                 }
             }
         }
+        for (item, why) in &mut failed {
+            if let Some(closed) = closed_policy(target, item)? {
+                accepted.push(closed);
+                why.push_str("; in its place, a policy of that name refuses all rows");
+            }
+        }
         let (mut losses, mut differences) = (Vec::new(), locale::differences(source, target)?);
         target.query("ROLLBACK")?;
         bar.finish_and_clear();
@@ -73,6 +79,21 @@ impl Trial {
         differences.extend(generated.differing.iter().map(|(name, why)| format!("generated column {name}: {why}")));
         Ok(Trial { items: accepted, losses, differences, recomputed: generated.differing.into_keys().collect() })
     }
+}
+
+/// What replaces a restrictive policy that the target has refused. Without any, roles would get rows that the source keeps from them.
+fn closed_policy(target: &mut Connection, item: &Item) -> Result<Option<Item>> {
+    if !item.text.starts_with("CREATE POLICY ") {
+        return Ok(None);
+    }
+    // A quoted name may have these words too. The target then refuses the statement, whose quote is open.
+    for (end, words) in item.text.match_indices(" AS RESTRICTIVE") {
+        let text = format!("{}{words} USING (false)", &item.text[..end]);
+        if try_statement(target, &text)?.is_none() {
+            return Ok(Some(Item { text, ..item.clone() }));
+        }
+    }
+    Ok(None)
 }
 
 /// Runs statements within a transaction, which survives their refusal. Returns the reason for that.
