@@ -47,6 +47,8 @@ pub use cpus::Cpus;
 pub use machine::{MEMORY_PER_CORE_BYTES_MIN, Machine};
 #[doc(hidden)]
 pub use parse::bytes as parse_bytes;
+#[doc(hidden)]
+pub use parse::decode as decode_text;
 pub use settings::{SETTINGS, Setting};
 pub use sources::{load, load_some};
 

@@ -231,11 +231,14 @@ STREAM_STATEMENTS = [
     "CREATE TABLE IF NOT EXISTS expiring (at timestamptz) WITH (ttl = '1 day', ttl_column = 'at')",
 ]
 
+MESSAGE = "SELECT pg_logical_emit_message(true, 'upgrade', 'done')"
+
 
 def check_streams(cluster: Cluster) -> None:
     first, second, _ = cluster.nodes
     for statement in STREAM_STATEMENTS:
         cluster.insist(first, statement)
+    cluster.insist(second, MESSAGE)
     cluster.insist(second, "SELECT pg_replication_slot_advance(slot_name, distdb_stream_position()) FROM pg_replication_slots")
     cluster.wait_for_answer(first, "SELECT bool_and(restart_lsn < pg_current_wal_lsn()) FROM pg_replication_slots", ["t"])
     cluster.wait_for_answer(second, "SELECT DISTINCT wal_status FROM pg_replication_slots", ["reserved"])
@@ -258,6 +261,8 @@ def upgrade(cluster: Cluster, old: str, new: str, has_same_features: bool) -> No
     if "change_streams" not in before:
         for statement in STREAM_STATEMENTS:
             check(first.sql(statement) is None, f"{statement} was accepted beside an old node")
+    if "exact_changes" not in before:
+        check(first.sql(MESSAGE) is None, "a change journal was stored beside an old node")
     subprocess.run([new, "node", "list", "--http-port", str(first.http_port)], check=True)
     cluster.restart(second, new)
     if has_same_features:

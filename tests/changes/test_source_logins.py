@@ -102,6 +102,8 @@ def a_clear_text_password_is_sent_only_over_tls(servers: Servers) -> None:
 
     (it.folder / "passwords").write_text(f"# {SECRET}\n*:1:*:*:wrong\n{it.address}:*:clear:{SECRET}\n*:*:*:*:wrong\n")
     it.passes("clear", "passfile=passwords")
+    (it.folder / "windows").write_text(f"*:*:*:clear:{SECRET}\n", encoding="utf-16", newline="\r\n")
+    it.passes("clear", "passfile=windows")
     it.fails("proven", "passfile=passwords", "password authentication failed")
     it.fails("clear", "passfile=passwords", "one password", hosts=f"{it.address},{HOST}:{servers.ports()}")
 

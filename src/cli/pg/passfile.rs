@@ -11,12 +11,13 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The password in the file that the parameter `passfile` names.
 pub fn password(url: &Url, hosts: &Hosts, database: &str, user: &str) -> Result<Option<String>> {
     let Some(path) = url.get("passfile") else { return Ok(None) };
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let file = File::open(config::expand_home(path.into())?);
-    let read = file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
+    let read = file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|cause| url.refusal("passfile", format!("cannot be read: {cause}")))? as u64 > FILE_BYTES_MAX {
         return Err(url.refusal("passfile", "is too long"));
     }
+    let text = config::decode_text("the passfile", &bytes)?;
     let mut found = hosts.listed().iter().map(|it| find(&text, [&it.name, &it.port().to_string(), database, user]));
     let first = found.next().flatten();
     // A command has one password, and no host may get another's.

@@ -4,7 +4,10 @@
 
 use super::failure::Failure;
 use crate::{
-    config::client_tls::{crypto_provider, read_roots, system_roots},
+    config::{
+        client_tls::{crypto_provider, read_roots, system_roots},
+        decode_text,
+    },
     env::shutdown,
     node::backup::store::IN_FLIGHT,
 };
@@ -111,7 +114,9 @@ impl FileRead for Files {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
-            Ok(length) if length as u64 <= FILE_BYTES_MAX => Ok(bytes),
+            Ok(length) if length as u64 <= FILE_BYTES_MAX => decode_text("the file", &bytes)
+                .map(String::into_bytes)
+                .map_err(|it| Error::config_invalid(it.message())),
             Ok(_) => Err(Error::config_invalid("the file is too long")),
             Err(cause) => Err(Error::config_invalid(cause.to_string())),
         }
