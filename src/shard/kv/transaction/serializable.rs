@@ -19,7 +19,7 @@ use crate::{
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{Catalog, FIRST_USER_STORAGE, Table},
+    catalog::{Catalog, Table},
     error::{Effect, Error, Result},
     rpc::{Reread, calls},
     txn::Broken,
@@ -153,7 +153,11 @@ async fn try_validate(transaction: &Transaction) -> Result<()> {
     let catalog = router.catalog();
     let mut recorded = recorded.take();
     // No other transaction can write this one's own storages, and after a rollback to a savepoint no tablet could read them.
-    let is_own = |storage: &StorageId| *storage >= FIRST_USER_STORAGE && !catalog.header().has_issued_storage(*storage);
+    let lacks = |catalog: &Catalog, storage: &StorageId| catalog.table_of_storage(*storage).is_none();
+    let is_own = |storage: &StorageId| {
+        lacks(&catalog, storage) && transaction.reads.catalog.as_ref().is_some_and(|then| lacks(then, storage))
+    };
+    recorded.whole.retain(|storage| !is_own(storage));
     let is_private = |storages: Vec<StorageId>| !storages.is_empty() && storages.iter().all(is_own);
     recorded.reads.retain(|(_, read)| !is_private(read.storages()) || !read.brought().is_empty());
     let read = || recorded.reads.iter().flat_map(|(_, read)| read.storages()).chain(recorded.whole.clone()).collect();
