@@ -6,6 +6,7 @@ use super::pipeline::rows::Row;
 use crate::{
     base::write::Write,
     catalog::{Table, publication::may_free_unique},
+    coordinator::execution::nested::tables_in_use::is_followed,
     coordinator::state::{
         connection::Connection,
         transaction::journal::{entry::RowEntry, needs_old_row, record_row},
@@ -39,10 +40,13 @@ pub async fn record_change(
     record_row(connection, RowEntry { old_key: Some(&row.key), new_key, old_row: old_row.as_deref() }, frees).await
 }
 
-/// Whether a program must leave a row to the pipeline, because its call would not return the old row that the journal needs.
+/// Whether a program must leave a row to the pipeline. Its call would not return the old row that the journal needs, and only the pipeline
+/// tells cursors of a deleted row.
 #[inline]
 pub fn needs_pipeline(connection: &Connection, program: &ChangeProgram, key: &[u8]) -> bool {
-    program.is_published && needs_old_row(connection, key)
+    let is_under_cursor =
+        || matches!(program.change.code.action, Action::Delete) && is_followed(connection, program.change.table.id);
+    program.is_published && (needs_old_row(connection, key) || is_under_cursor())
 }
 
 /// The row that a program has changed.

@@ -124,7 +124,7 @@ fn of_pipeline(plan: &WritePlan, catalog: &Catalog) -> Option<Program> {
             let action = Action::Update { positions: positions.clone(), values: placed(&values, &scan.columns)? };
             by_key((scan, key), action, results, true)
         }
-        (ChangeSource::Delete, None) if table.referenced_by.is_empty() => {
+        (ChangeSource::Delete, None) if table.referenced_by.is_empty() && publication::is_published(catalog, table) => {
             let (Node::Gather(gather), _) = below_projection(&plan.input)? else { return None };
             let found =
                 lookup(gather, below_projection(&gather.input)?.0).filter(|(scan, _)| scan.table.id == table.id);
