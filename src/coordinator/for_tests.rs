@@ -10,7 +10,10 @@ pub use super::{
         load_splits::{HOT_CORE_RATIO, Round, Streaks},
     },
     key_value::namespace::Namespace,
-    session::scroll::Position,
+    session::{
+        replication::{feedback::Feedback, messages::Status},
+        scroll::Position,
+    },
     state::{
         activity::{
             live::rows_after,
@@ -19,6 +22,12 @@ pub use super::{
         cold_sort,
         settings::Settings,
         status::zone_survival::Outage,
-        transaction::open_cursors::{MOVE_BYTES, OpenCursors},
+        transaction::{
+            journal::{
+                entry::{Emptied, Entry, Message, RowEntry, Truncate},
+                written::{EXACT_MAX, FILTER_BYTES, WrittenKeys},
+            },
+            open_cursors::{MOVE_BYTES, OpenCursors},
+        },
     },
 };

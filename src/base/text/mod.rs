@@ -12,6 +12,7 @@ mod array;
 pub mod bits;
 mod columns;
 pub mod digits;
+pub mod name_list;
 pub mod network;
 mod number;
 mod plain;

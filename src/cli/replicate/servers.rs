@@ -4,11 +4,11 @@ use super::{during, pgoutput::Lsn, refusal, value};
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
+    base::text::name_list::schema_names,
     cli::{
         dump,
         pg::{Connection, Target, identifier, literal},
     },
-    sql::settings::schema_names,
 };
 use std::{cell::Cell, time::Duration};
 

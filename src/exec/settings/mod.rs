@@ -9,11 +9,11 @@ mod extra_checks;
 mod for_tools;
 mod units;
 
+pub use crate::base::text::name_list::schema_names;
 pub use check::check_changeable;
 pub use check::check_permitted;
 pub use check::check_permitted_in_session;
 pub use check::checked;
-pub use check::schema_names;
 pub use definitions::Kind;
 pub use definitions::canonical;
 pub use definitions::definition;

@@ -31,6 +31,7 @@ pub use crate::rpc::Registration;
 pub use crate::txn::{AdvisoryKey, KeyState, LockInfo, LockTarget};
 pub use locks::{Link, SessionId};
 pub use ops::{DistinctKeys, OpCounts};
+pub use transaction::write_unrouted;
 pub use transaction::{
     AfterLock, CatalogAccess, CatalogChange, CatalogLocks, Fencing, FullScans, InFlight, InnerReads, Level, Loader,
     Mark, ReadSet, Recorder, Scan, Transaction, UndoTask, WatchedReads, WriteBatch, concurrent_change, is_conflict,

@@ -12,7 +12,7 @@ use crate::{
     },
     cluster::Topology,
     error::{Error, Result},
-    storage::lsm::{CommittedVersion, RecentWrites, VersionCursor, VersionPage, VersionQuery, VersionReader},
+    storage::lsm::{self, CommittedVersion, RecentWrites, VersionCursor, VersionPage, VersionQuery, VersionReader},
     txn::versions::{changes_gone, check_kept, is_closed, note_closed},
 };
 
@@ -59,7 +59,7 @@ pub(crate) async fn find_written(
 /// The last commit of a tablet that commits nothing more up to `until`.
 pub(crate) async fn last_commit(tablet: &Tablet, until: Timestamp) -> Result<Timestamp> {
     tablet.close_timestamp(until).await?;
-    Ok(tablet.transactions.lsm().last_commit())
+    Ok(lsm::last_commit(tablet.transactions.lsm()))
 }
 
 /// Reads one page.

@@ -2,9 +2,11 @@
 
 mod auto_analyze;
 mod cold_sort;
+mod feedback;
 mod implication;
 mod intake;
 mod join_order;
+mod journal;
 mod load;
 mod load_splits;
 mod namespace;

@@ -4,6 +4,7 @@
 
 use crate::{
     Result,
+    base::text::name_list::schema_names,
     cli::{
         pg::{Connection, identifier, literal},
         replicate::{
@@ -14,7 +15,6 @@ use crate::{
             tell, value, values,
         },
     },
-    sql::settings::schema_names,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;

@@ -6,7 +6,6 @@ use crate::{
         pg::identifier,
         replicate::{servers::Source, values},
     },
-    sql::names::quote,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +48,7 @@ impl Table {
 
     /// A column's name in the target, for the user.
     pub fn name_of(&self, column: &Column) -> String {
-        format!("{}.{}", self.target, quote(&column.name))
+        format!("{}.{}", self.target, column.name)
     }
 
     /// As a SQL array.

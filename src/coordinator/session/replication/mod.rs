@@ -7,8 +7,8 @@
 //! batch of messages.
 
 mod command;
-mod feedback;
-mod messages;
+pub(crate) mod feedback;
+pub(crate) mod messages;
 mod pgoutput;
 mod sender;
 mod surplus;

@@ -54,6 +54,7 @@ pub(super) use second_phase::Unconfirmed;
 pub use serializable::Recorder;
 pub use table_lock::{Fencing, await_table_writers};
 pub use undo_task::UndoTask;
+pub use unrouted::write_unrouted;
 pub use write::WriteBatch;
 
 use self::{catalog_copy::CatalogCopy, table_lock::TableLocks};

@@ -15,31 +15,29 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// No other transaction has such a key, so this only bounds a wait for a lock with the same hash.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(15);
 
-impl Transaction {
-    /// Sends each write to its tablet, all at once and as one statement. A write may arrive twice.
-    pub async fn write_unrouted(&mut self, writes: Vec<(TabletId, Write)>) -> Result<()> {
-        self.begin_statement();
-        self.participants.extend(writes.iter().map(|(tablet, _)| *tablet));
-        all(writes.iter().map(|(tablet, write)| self.send_unrouted(*tablet, write)).collect()).await.map(drop)
-    }
+/// Sends each write to its tablet, all at once and as one statement. A write may arrive twice.
+pub async fn write_unrouted(transaction: &mut Transaction, writes: Vec<(TabletId, Write)>) -> Result<()> {
+    transaction.begin_statement();
+    transaction.participants.extend(writes.iter().map(|(tablet, _)| *tablet));
+    all(writes.iter().map(|(tablet, write)| send(transaction, *tablet, write)).collect()).await.map(drop)
+}
 
-    async fn send_unrouted(&self, tablet: TabletId, write: &Write) -> Result<()> {
-        let (router, mut tries) = (self.kv.router(), 1);
-        loop {
-            let call = calls::BufferWrites {
-                transaction: self.id,
-                snapshot: Timestamp::MAX,
-                statement: self.statement,
-                writes: vec![write.clone()],
-                tables: Default::default(),
-                lock_timeout: Some(LOCK_WAIT_MAX),
-                expected: Expected::Nothing,
-            };
-            match router.call(tablet, call).await {
-                Err(error) if tries < TRIES_MAX && is_interrupted(&error) => router.env().sleep(PAUSE).await,
-                sent => return sent,
-            }
-            tries += 1;
+async fn send(transaction: &Transaction, tablet: TabletId, write: &Write) -> Result<()> {
+    let (router, mut tries) = (transaction.kv.router(), 1);
+    loop {
+        let call = calls::BufferWrites {
+            transaction: transaction.id,
+            snapshot: Timestamp::MAX,
+            statement: transaction.statement,
+            writes: vec![write.clone()],
+            tables: Default::default(),
+            lock_timeout: Some(LOCK_WAIT_MAX),
+            expected: Expected::Nothing,
+        };
+        match router.call(tablet, call).await {
+            Err(error) if tries < TRIES_MAX && is_interrupted(&error) => router.env().sleep(PAUSE).await,
+            sent => return sent,
         }
+        tries += 1;
     }
 }

@@ -86,6 +86,13 @@ pub struct VersionPage {
     pub steps: u64,
 }
 
+/// The time of a tree's latest commit that has written more than [bookkeeping](key::is_bookkeeping). If that is in the SSTables which
+/// the tree was opened with, this is only an upper bound.
+pub fn last_commit(lsm: &Lsm) -> Timestamp {
+    let engine = lsm.engine();
+    engine.last_commit.get().max(engine.options.retention.provisional.borrow().last_commit())
+}
+
 /// The first keys from `start` on that may have changed. None is missing before `end`.
 struct Candidates {
     start: Vec<u8>,

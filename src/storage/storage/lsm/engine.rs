@@ -7,16 +7,18 @@
 //! Invariants: `snapshot` changes only by seal and commit, in steps without await; `state` is what the manifest says, and
 //! `snapshot.version` has exactly its tables.
 
+mod edits;
+
 use super::cleanup::Cleanup;
 use super::compaction::manual::Request;
 use super::compaction::pick::level_zero_depth;
 use super::deleted::DeletedRange;
 use super::file::{Store, Table};
-use super::image::{Image, Imaging};
+use super::image::Imaging;
 use super::long::LongColumns;
 use super::lookup::{self, Held, Lookup, Scratch};
-use super::manifest::edit::{Edit, State};
-use super::manifest::file::{Failure, Found, ManifestFile, manifest_name};
+use super::manifest::edit::State;
+use super::manifest::file::{Found, ManifestFile};
 use super::manifest::reached::Extent;
 use super::memory::{Account, Usage};
 use super::memtable::Memtable;
@@ -33,7 +35,7 @@ use crate::env::signal::Signal;
 use crate::error::{Error, Result};
 use crate::storage::log::LogPosition;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 
@@ -99,7 +101,7 @@ pub struct Engine {
     pub account: Account,
     /// The latest timestamp written since the tree was opened.
     pub newest_applied: Cell<Timestamp>,
-    /// See [`Lsm::last_commit`](super::Lsm::last_commit), which adds the commits of provisional versions.
+    /// See [`last_commit`](super::last_commit), which adds the commits of provisional versions.
     pub last_commit: Cell<Timestamp>,
     pub scratch: RefCell<Scratch>,
     /// Images that wait for a sealed memtable to be in tables.
@@ -407,140 +409,6 @@ impl Engine {
     /// What is left out from now on.
     pub fn gone(&self) -> Rc<Gone> {
         self.gone.borrow().clone()
-    }
-
-    /// Makes an edit durable, then visible. `flushed` is the memtable that the new tables replace.
-    pub async fn commit(&self, mut edit: Edit, flushed: Option<&Rc<Memtable>>) -> Result<()> {
-        let mut added = BTreeMap::new();
-        for (_, meta) in &edit.added {
-            let version = self.current().version.clone();
-            let known = version.tables().find(|table| table.meta.number == meta.number);
-            let table = match known {
-                Some(moved) if moved.meta.stamp == meta.stamp => moved.clone(),
-                // With another stamp it is another table to readers; those of the old one keep that.
-                Some(before) => Rc::new(Table::open(&self.store, meta.clone()).await?.beside(before)),
-                None => Rc::new(Table::open(&self.store, meta.clone()).await?),
-            };
-            resident::pin(&table).await;
-            added.insert(meta.number, table);
-        }
-        let mut manifest = self.take_manifest().await;
-        edit.next_number = Some(self.state.borrow().next_number);
-        let appended = self.append(&mut manifest, &edit).await;
-        if appended.is_ok() {
-            self.show(&edit, flushed, &added);
-        }
-        self.manifest.replace(Some(manifest));
-        self.manifest_free.set();
-        self.changed.set();
-        self.compaction_wanted.set();
-        appended
-    }
-
-    /// Takes the manifest that edits go to from now on.
-    pub fn begin(&self, manifest: ManifestFile) {
-        self.extent.set(manifest.extent());
-        self.manifest.replace(Some(manifest));
-        self.has_begun.set(true);
-        self.changed.set();
-    }
-
-    /// Whether it takes edits.
-    pub fn has_begun(&self) -> bool {
-        self.has_begun.get()
-    }
-
-    async fn take_manifest(&self) -> ManifestFile {
-        loop {
-            let taken = self.manifest.borrow_mut().take();
-            match taken {
-                Some(manifest) => return manifest,
-                None => self.manifest_free.wait().await,
-            }
-        }
-    }
-
-    async fn append(&self, manifest: &mut ManifestFile, edit: &Edit) -> Result<()> {
-        let mut next = self.state.borrow().clone();
-        if next.apply(edit).is_err() {
-            return Err(Error::internal("an edit that does not fit the tree"));
-        }
-        let written = match manifest.extent().bytes > self.options.manifest_bytes_max.max(4 * self.snapshot_bytes()) {
-            true => self.rewrite(manifest, next).await,
-            false => manifest.append(edit).await,
-        };
-        match written {
-            Ok(()) => {
-                self.extent.set(manifest.extent());
-                Ok(())
-            }
-            Err(Failure::Write(error)) => Err(error),
-            Err(Failure::Sync(error)) => self.env.halt(&format!("{error}; what is on disk is unknown")).await,
-        }
-    }
-
-    /// Begins a new manifest with the state as it will be.
-    async fn rewrite(&self, manifest: &mut ManifestFile, mut next: State) -> Result<(), Failure> {
-        let number = self.next_number();
-        next.next_number = self.state.borrow().next_number;
-        let old = self.options.dir.join(manifest_name(manifest.extent().manifest));
-        *manifest = ManifestFile::create(&self.env, &self.options.dir, number, &next).await?;
-        if let Err(error) = self.env.remove(&old).await {
-            tracing::warn!("removing the old manifest {}: {error}; the next start removes it", old.display());
-        }
-        Ok(())
-    }
-
-    /// About what the manifest would take if it were written anew.
-    fn snapshot_bytes(&self) -> u64 {
-        let state = self.state.borrow();
-        let tables = state.levels.iter().flatten();
-        let tables: usize = tables.map(|table| 128 + table.rid_of.len() * size_of::<u64>()).sum();
-        let deleted: usize = state.deleted.iter().map(|range| range.start.len() + range.end.len()).sum();
-        (tables + deleted) as u64
-    }
-
-    /// Puts a durable edit in effect.
-    fn show(&self, edit: &Edit, flushed: Option<&Rc<Memtable>>, added: &BTreeMap<u64, Rc<Table>>) {
-        let before = self.current();
-        let mut state = self.state.borrow_mut();
-        // It was tried on a copy before it was written.
-        let applied = state.apply(edit);
-        debug_assert!(applied.is_ok(), "an edit that was tried before does not fit");
-        let mut open: BTreeMap<u64, &Rc<Table>> =
-            before.version.tables().map(|table| (table.meta.number, table)).collect();
-        open.extend(added.iter().map(|(&number, table)| (number, table)));
-        let level = |metas: &Vec<_>| {
-            let table = |meta: &super::manifest::edit::TableMeta| open.get(&meta.number).map(|&table| table.clone());
-            metas.iter().filter_map(table).collect()
-        };
-        let levels = state.levels.iter().map(level).collect();
-        let sealed =
-            before.sealed.iter().filter(|sealed| !flushed.is_some_and(|flushed| Rc::ptr_eq(flushed, &sealed.memtable)));
-        let sealed = sealed.cloned().collect();
-        for (_, number) in &edit.removed {
-            if !edit.added.iter().any(|(_, meta)| meta.number == *number)
-                && let Some(table) = open.get(number)
-            {
-                table.mark_obsolete();
-            }
-        }
-        let version = Rc::new(Version::new(levels, state.deleted.clone()));
-        if let Some(flushed) = flushed {
-            self.at_rest.set(false);
-            if flushed.is_empty() && !added.is_empty() {
-                // The rows of an ingested SSTable appear only now.
-                added.values().for_each(|table| self.cleanup.gaps.note_ingested(&table.meta));
-            }
-            let made = |(memtable, _): &mut (Rc<Memtable>, Imaging)| Rc::ptr_eq(memtable, flushed);
-            for (_, imaging) in self.images.borrow_mut().extract_if(.., made) {
-                imaging.fill(Image::new(state.clone(), version.clone()));
-            }
-        }
-        drop(state);
-        self.measure_depth();
-        self.warming.note(edit, &before.version);
-        self.install(Snapshot::new(before.active.clone(), sealed, version));
     }
 
     /// Looks how deep level 0 is for those who write.

@@ -70,7 +70,9 @@ mod warm;
 mod writer;
 
 pub use bulk::{Bulk, BulkRow, Installed, Look};
-pub use changes::{CommittedVersion, VersionCursor, VersionPage, VersionQuery, VersionReader, VersionSource};
+pub use changes::{
+    CommittedVersion, VersionCursor, VersionPage, VersionQuery, VersionReader, VersionSource, last_commit,
+};
 pub use cursor::{Cursor, Direction, EmptyRanges, Purpose, Range, Readers, Step, Unseen, Usage, WriteMark};
 pub use deleted::DeletedRange;
 pub use file::{OnDamage, Table};
@@ -414,13 +416,6 @@ impl Lsm {
             provisional.iter().filter_map(|(_, it)| if let Resolution::Committed(at) = it { Some(at) } else { None });
         let versions = engine.newest_applied.get().max(engine.current().version.newest());
         commits.fold(versions.max(engine.options.retention.horizon.get()), Timestamp::max)
-    }
-
-    /// The time of the latest commit that has written more than [bookkeeping](crate::base::key::is_bookkeeping). If that is in the
-    /// SSTables which the tree was opened with, this is only an upper bound.
-    pub fn last_commit(&self) -> Timestamp {
-        let engine = self.engine();
-        engine.last_commit.get().max(engine.options.retention.provisional.borrow().last_commit())
     }
 
     /// Whether anything is in memory alone: versions, or what became of them.

@@ -7,7 +7,7 @@ use crate::{
         write::{Write, WriteKind},
     },
     error::Result,
-    kv::Transaction,
+    kv::{Transaction, write_unrouted},
 };
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl<'a> ChunkWriter<'a> {
         }
         for chunk in self.unsent.remove(&tablet).unwrap_or_default().chunks(2 * CHUNK_BYTES) {
             let write = self.write_of(tablet, chunk.to_vec());
-            self.transaction.write_unrouted(vec![write]).await?;
+            write_unrouted(self.transaction, vec![write]).await?;
         }
         Ok(())
     }
@@ -47,7 +47,7 @@ impl<'a> ChunkWriter<'a> {
     pub async fn finish(mut self) -> Result<()> {
         let unsent = std::mem::take(&mut self.unsent);
         let writes = unsent.into_iter().map(|(tablet, chunk)| self.write_of(tablet, chunk)).collect();
-        self.transaction.write_unrouted(writes).await
+        write_unrouted(self.transaction, writes).await
     }
 
     fn write_of(&mut self, tablet: TabletId, chunk: Vec<u8>) -> (TabletId, Write) {

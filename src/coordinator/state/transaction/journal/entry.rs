@@ -179,28 +179,3 @@ pub fn take_framed<'a>(bytes: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
     *bytes = reader.0;
     Some(framed)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entries_keep_their_stored_form() {
-        let row = |old_key, new_key, old_row| Entry::Row(RowEntry { old_key, new_key, old_row });
-        let (a, b) = (Some(&b"a"[..]), Some(&b"b"[..]));
-        let tables = vec![Emptied { table: TableId(7), old: StorageId(100), new: StorageId(101) }];
-        let message = Message { is_transactional: true, lsn: Timestamp(5), prefix: "p", content: b"" };
-        for (entry, stored) in [
-            (row(None, a, None), &b"\x02\x01a"[..]),
-            (row(a, a, None), b"\x05\x01a"),
-            (row(a, None, b), b"\x09\x01a\x01b"),
-            (row(a, b, a), b"\x0b\x01a\x01b\x01a"),
-            (Entry::Truncate(Truncate { cascade: false, restart_identity: true, tables }), b"\x10\x02\x01\x07de"),
-            (Entry::Message(message), b"\x11\x01\x05\x01p\x00"),
-        ] {
-            assert_eq!(entry.encode(), stored);
-            assert_eq!(Entry::decode(stored).unwrap(), entry);
-            assert!(Entry::decode(&stored[..stored.len() - 1]).is_err());
-        }
-    }
-}

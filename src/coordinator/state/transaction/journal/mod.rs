@@ -10,7 +10,7 @@
 
 mod chunks;
 pub mod entry;
-mod written;
+pub mod written;
 
 use crate::{
     base::{

@@ -3,13 +3,13 @@
 use crate::base::hash::{self, HashSet};
 
 /// Beyond so many keys a Bloom filter replaces the set.
-const EXACT_MAX: usize = 8 << 10;
+pub const EXACT_MAX: usize = 8 << 10;
 /// One in twenty of its answers is wrong after a million keys.
-const FILTER_BYTES: usize = 1 << 20;
+pub const FILTER_BYTES: usize = 1 << 20;
 
 /// It may have keys that were never added, which only makes the journal longer.
 #[derive(Default)]
-pub(super) struct WrittenKeys {
+pub struct WrittenKeys {
     hashes: HashSet<u64>,
     filter: Vec<u8>,
 }
@@ -42,21 +42,5 @@ impl WrittenKeys {
 
     pub fn bytes(&self) -> usize {
         self.hashes.capacity() * size_of::<u64>() + self.filter.len()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn it_has_every_added_key_and_few_others() {
-        for count in [10, 10 * EXACT_MAX] {
-            let mut keys = WrittenKeys::default();
-            (0..count).for_each(|number| keys.add(&number.to_be_bytes()));
-            assert!((0..count).all(|number| keys.may_have(&number.to_be_bytes())));
-            assert!((count..2 * count).filter(|number| keys.may_have(&number.to_be_bytes())).count() <= count / 100);
-            assert!(keys.bytes() <= FILTER_BYTES);
-        }
     }
 }
