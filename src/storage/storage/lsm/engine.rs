@@ -369,7 +369,7 @@ impl Engine {
         }
         memtable.note_provisional(at);
         self.newest_applied.update(|newest| newest.max(at));
-        self.count_resident(&memtable);
+        resident::count_resident(self, &memtable);
         self.recent.note_bulk(&memtable);
         self.cleanup.gaps.note_bulk(&memtable);
         self.push_sealed(&self.current(), memtable);

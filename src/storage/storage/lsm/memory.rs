@@ -119,7 +119,7 @@ impl SharedMemory {
         if *self.resident.borrow() != storages {
             self.resident.replace(storages);
             for engine in self.trees() {
-                engine.current().memtables().for_each(|memtable| engine.count_resident(memtable));
+                engine.current().memtables().for_each(|memtable| super::resident::count_resident(&engine, memtable));
                 engine.update_usage();
                 engine.compaction_wanted.set();
             }
@@ -129,7 +129,7 @@ impl SharedMemory {
     /// Returns when no read of a resident storage needs the disk, in any tree.
     pub async fn load_resident(&self) {
         for engine in self.trees() {
-            engine.load_resident().await;
+            super::resident::load_resident(&engine).await;
         }
     }
 

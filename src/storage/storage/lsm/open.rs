@@ -44,7 +44,7 @@ pub async fn open(env: &Env, options: Options) -> Result<Rc<Engine>> {
     let version = Version::new(levels, found.state.deleted.clone());
     let engine = Rc::new(Engine::new(env, options, store, found, version));
     engine.store.memory.register(&engine);
-    engine.load_resident().await;
+    super::resident::load_resident(&engine).await;
     Ok(engine)
 }
 

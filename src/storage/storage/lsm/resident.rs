@@ -169,29 +169,27 @@ fn with_neighbours(ranges: &[(Vec<u8>, Vec<u8>)], count: usize, piece_for: impl 
     ranges.iter().flat_map(pieces).collect()
 }
 
-impl Engine {
-    /// Brings the pinned blocks of all current tables in line with the resident storages.
-    pub async fn load_resident(&self) {
-        // Tables may come meanwhile that were pinned for an earlier set of storages.
-        let mut visited = BTreeSet::new();
-        loop {
-            let is_stale = |table: &&Rc<Table>| !is_pinned(table) && !visited.contains(&table.meta.number);
-            let stale = self.current().version.tables().find(is_stale).cloned();
-            let Some(table) = stale.filter(|_| !self.closing.get()) else { return };
-            pin(&table).await;
-            if table.resident.borrow().is_partial() {
-                visited.insert(table.meta.number);
-            }
-            self.update_usage();
+/// Brings the pinned blocks of all current tables in line with the resident storages.
+pub(super) async fn load_resident(engine: &Engine) {
+    // Tables may come meanwhile that were pinned for an earlier set of storages.
+    let mut visited = BTreeSet::new();
+    loop {
+        let is_stale = |table: &&Rc<Table>| !is_pinned(table) && !visited.contains(&table.meta.number);
+        let stale = engine.current().version.tables().find(is_stale).cloned();
+        let Some(table) = stale.filter(|_| !engine.closing.get()) else { return };
+        pin(&table).await;
+        if table.resident.borrow().is_partial() {
+            visited.insert(table.meta.number);
         }
+        engine.update_usage();
     }
+}
 
-    /// Estimates the resident data of a memtable whose entries were not counted as they came.
-    pub fn count_resident(&self, memtable: &Memtable) {
-        let bytes_of = |storage: &StorageId| {
-            let (start, end) = storage_range(*storage);
-            memtable.sample(&start, &end, MEMTABLE_SAMPLES).iter().map(|sample| sample.bytes() as usize).sum::<usize>()
-        };
-        memtable.resident_bytes.set(self.store.memory.resident().iter().map(bytes_of).sum());
-    }
+/// Estimates the resident data of a memtable whose entries were not counted as they came.
+pub(super) fn count_resident(engine: &Engine, memtable: &Memtable) {
+    let bytes_of = |storage: &StorageId| {
+        let (start, end) = storage_range(*storage);
+        memtable.sample(&start, &end, MEMTABLE_SAMPLES).iter().map(|sample| sample.bytes() as usize).sum::<usize>()
+    };
+    memtable.resident_bytes.set(engine.store.memory.resident().iter().map(bytes_of).sum());
 }

@@ -47,7 +47,7 @@ pub async fn run(engine: Rc<Engine>) {
     }
     let mut was_requested = false;
     while !engine.closing.get() {
-        engine.load_resident().await;
+        crate::storage::lsm::resident::load_resident(&engine).await;
         // Taken before looking, so that nothing that happens meanwhile is missed.
         let wanted = engine.compaction_wanted.wait();
         // Damage may have been found since.

@@ -41,7 +41,7 @@ struct Model {
 impl Model {
     /// Every other key is the first possible one after its neighbour, and the keys belong to several indexes.
     fn key(&self, row: u64) -> Vec<u8> {
-        [row_key(1 + row as u32 / 70, row / 2), vec![0; self.padding + row as usize % 2]].concat()
+        [row_key(100 + row as u32 / 70, row / 2), vec![0; self.padding + row as usize % 2]].concat()
     }
 
     fn tick(&mut self) -> Timestamp {
