@@ -23,7 +23,8 @@ struct Queues {
 impl Queues {
     /// The table and the first row of a queue.
     fn place_of(&self, queue: u64) -> (u32, u64) {
-        if self.share_a_table { (1, queue * 1000) } else { (100 + queue as u32, 0) }
+        // Odd tables leave out the storage of change journals.
+        if self.share_a_table { (1, queue * 1000) } else { (1 + 2 * queue as u32, 0) }
     }
 
     /// Writes the rows at these distances behind each job of a queue.
