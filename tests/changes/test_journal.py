@@ -3,6 +3,7 @@
 import shutil
 import sys
 from contextlib import closing
+from functools import partial
 
 import psycopg
 from reader import Message, Reader, kinds, lsn
@@ -48,7 +49,7 @@ def check_reserve(servers: Servers, node: Node) -> None:
     node.sql("DELETE FROM t WHERE id < 3")
     for is_transactional in ("true", "false"):
         message = f"SELECT pg_logical_emit_message({is_transactional}, 'a', 'b')"
-        wait_for("the refusal of a message", lambda message=message: is_refused(node, message))
+        wait_for("the refusal of a message", partial(is_refused, node, message))
     reserve(4)
     wait_for("half the reserve", lambda: is_refused(node, "BEGIN; DELETE FROM t; ROLLBACK"))
     node.sql("TRUNCATE t")
