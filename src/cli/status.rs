@@ -77,7 +77,7 @@ impl Status {
     }
 }
 
-/// Adds the answer of `/cluster/safe_to_stop` to that of `/health`. A node that is starting, or of an older version, gives none.
+/// Adds the answer of `/cluster/safe_to_stop` to that of `/health`. A node that is starting gives none.
 fn with_stop_check(mut health: Value, check: &Value) -> Value {
     if let (Some(facts), Some(is_safe)) = (health.as_object_mut(), check.get("safe_to_stop")) {
         facts.insert("safe_to_stop".into(), is_safe.clone());

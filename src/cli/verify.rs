@@ -123,9 +123,6 @@ fn send(address: &Endpoint, request: &Value) -> Result<Step> {
                 return serde_json::from_value(answer)
                     .map_err(|cause| Error::new(SqlState::PROTOCOL_VIOLATION, format!("unexpected answer: {cause}")));
             }
-            Err(error) if error.state() == SqlState::UNDEFINED_OBJECT => {
-                return Err(error.with_hint("The node runs a release without `verify`. Upgrade it, or use another."));
-            }
             Err(error)
                 if tries < TRIES_MAX && (error.is_retryable() || error.state() == SqlState::CANNOT_CONNECT_NOW) =>
             {

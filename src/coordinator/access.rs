@@ -72,7 +72,6 @@ impl Access<'_> {
         env.fill_random(&mut salt);
         let empty = || Error::new(SqlState::INVALID_PARAMETER_VALUE, "the administrator's password is empty");
         let verifier = password_verifier(password, &salt)?.ok_or_else(empty)?;
-        core.shard.router().require_feature(Feature::Roles)?;
         let set = |catalog: &mut Catalog| {
             let is_first = !catalog.roles().require_authentication();
             if is_first {

@@ -262,7 +262,7 @@ impl Coordinator {
         })
     }
 
-    /// Gives a session the long cancel key of protocol 3.2 in place of its secret, unless the cluster has older nodes.
+    /// Gives a session the long cancel key of protocol 3.2 in place of its secret.
     pub fn lengthen_cancel_key(&self, session: &Session) -> Option<Vec<u8>> {
         self.0.lengthen_cancel_key(session.process_id())
     }

@@ -3,7 +3,6 @@
 use super::availability::{table_names, tables_in};
 use crate::{
     base::{
-        features::Feature,
         ids::{RoleId, TabletId},
         join::join_all,
         sqlstate::SqlState,
@@ -32,7 +31,6 @@ const PLANS_MAX: usize = 20;
 
 /// Rebuilds one lost tablet or all, in one change of the topology, and describes each.
 pub(crate) async fn run(shard: &Shard, options: RebuildOptions) -> Result<Value> {
-    shard.router().require_feature(Feature::TabletRecovery)?;
     if options.dismisses_rollbacks {
         return dismiss_rollbacks(shard, options).await;
     }

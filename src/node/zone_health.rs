@@ -3,7 +3,7 @@
 use super::availability::{Availability, table_names};
 use crate::{
     base::{ids::RoleId, zone::Zone},
-    cluster::{Feature, zones},
+    cluster::zones,
     coordinator::ZoneLoss,
     observe::metrics::ShardRegistry,
     shard::Shard,
@@ -46,10 +46,6 @@ pub fn add_health(facts: &mut Value, shard: &Shard, availability: &Availability,
 /// Settings that have no effect, or not the one that was probably meant.
 fn warnings(shard: &Shard) -> Vec<String> {
     let (topology, catalog, mut warnings) = (shard.control().topology(), shard.catalog(), Vec::new());
-    let has_flag = shard.router().network().is_some_and(|network| network.options.zone.is_some());
-    if has_flag && !topology.is_enabled(Feature::PlacementRules) {
-        warnings.push("--zone takes effect once all nodes are upgraded".to_owned());
-    }
     let known = zones::staying(&topology);
     let without = topology.live_members().filter(|(_, member)| member.zone.is_none());
     let without: Vec<&str> = without.map(|(_, member)| member.name.as_str()).collect();

@@ -8,7 +8,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{IndexId, StorageId, TableId, TabletId},
         join::join_all,
         key,
@@ -107,56 +106,8 @@ async fn check_empty(transaction: &mut Transaction) -> Result<()> {
         .with_hint("Restore into a new cluster, or into a new data directory with --data-dir."))
 }
 
-/// Fails unless all nodes can handle what the backup has.
-pub(super) fn require_features(kv: &Kv, backup: &Catalog) -> Result<()> {
-    // An older node would ignore the clock floor.
-    kv.router().require_feature(Feature::ClusterBackup)?;
-    if crate::catalog::text_search::is_used(backup) {
-        kv.router().require_feature(Feature::TextSearch)?;
-    }
-    if backup.has_application_sql() {
-        kv.router().require_feature(Feature::ApplicationSql)?;
-    }
-    if backup.tables().flat_map(|table| &table.indexes).any(|index| index.is_inverted()) {
-        kv.router().require_feature(Feature::InvertedIndexes)?;
-    }
-    if crate::catalog::defaults::is_marked(backup) {
-        kv.router().require_feature(Feature::PostgresDefaults)?;
-    }
-    if backup.tables().any(|table| table.needs_multi_leader_checks()) {
-        kv.router().require_feature(Feature::MultiLeaderChecks)?;
-    }
-    // A missing zone must not prevent a recovery. The table keeps its preference, and `/health` reports that it is not met.
-    if backup.keyspaces_to_restore().any(|keyspace| keyspace.replication.leader_zone.is_some()) {
-        kv.router().require_feature(Feature::PlacementRules)?;
-    }
-    if catalog::recorded::needs_recent_sql(backup) {
-        kv.router().require_feature(Feature::RecentSql)?;
-    }
-    if catalog::auto::is_marked(backup) {
-        kv.router().require_feature(Feature::AutoPartitioning)?;
-    }
-    if catalog::index_keyspace::is_marked(backup) {
-        kv.router().require_feature(Feature::IndexKeyspaces)?;
-    }
-    if catalog::publication::is_used(backup) {
-        kv.router().require_feature(Feature::ChangeStreams)?;
-    }
-    if catalog::expiry::is_used(backup) {
-        kv.router().require_feature(Feature::RowExpiry)?;
-    }
-    if backup.needs_row_security() {
-        kv.router().require_feature(Feature::RowSecurity)?;
-    }
-    if backup.has_secured_functions() || backup.header().has_several_slots() {
-        kv.router().require_feature(Feature::ObjectLocks)?;
-    }
-    Ok(())
-}
-
 async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Result<StorageId> {
     let kv = core.shard.kv();
-    require_features(kv, backup)?;
     let mut transaction = lock(kv).await?;
     check_empty(&mut transaction).await?;
     let has_row_ids = backup.tables_to_back_up().any(|table| table.primary_key.is_none());
@@ -185,10 +136,7 @@ pub(super) fn prepare_target(
     if floor_millis > BACKUP_MILLIS_MAX {
         return Err(malformed("its timestamp is out of range"));
     }
-    // An older node would leave the time in the table's parameters.
-    if kv.router().is_enabled(Feature::IntegrityChecks) {
-        catalog.note_restore_time(restore, kv.router().tablets().multi().now());
-    }
+    catalog.note_restore_time(restore, kv.router().tablets().multi().now());
     if backup.has_application_sql() {
         catalog.mark_application_sql();
     }
@@ -204,14 +152,6 @@ pub(super) fn prepare_target(
         clock.shared().observe(Timestamp::from_millis(floor_millis));
     }
     Ok(())
-}
-
-fn from_the_future() -> Error {
-    Error::new(
-        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-        "the backup has timestamps that are ahead of this node's clock",
-    )
-    .with_hint("Upgrade all nodes of this cluster, and run the restore again.")
 }
 
 async fn finish(kv: &Kv, backup: &Catalog, restore: StorageId) -> Result<()> {
@@ -300,13 +240,12 @@ async fn put_rows(kv: &Kv, table: &Table, tablet: TabletId, rows: Vec<KeyValue>)
 /// All replicas must take them: anti-entropy would drop a record that is older than its replica's purge mark, and an origin may
 /// continue the tally of a node with its number only if it has all of that tally.
 async fn merge_records(kv: &Kv, table: &Table, records: impl Iterator<Item = KeyValue>) -> Result<()> {
-    let began = table.restore_began();
-    let start = began.unwrap_or_else(|| kv.router().tablets().multi().now());
+    let start = table.restore_began().ok_or_else(|| {
+        Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the restore was begun by an older release")
+            .with_hint("Run the restore again.")
+    })?;
     let limit = merge::stamp_limit(start);
     let mutation = |(key, record): KeyValue| {
-        if began.is_none() && merge::latest_stamp(&record).is_ok_and(|stamp| stamp > limit) {
-            return Err(from_the_future());
-        }
         let record = merge::with_stamps_up_to(record, start, limit).map_err(|error| malformed(error.message()))?;
         Ok(Mutation { key, change: Change::Merge(record) })
     };

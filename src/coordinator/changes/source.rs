@@ -2,7 +2,6 @@
 
 use crate::{
     base::{
-        features::Feature,
         ids::{IndexId, PartitionId, StorageId, TabletId},
         key,
         sqlstate::SqlState,
@@ -47,7 +46,6 @@ impl Source {
     }
 
     pub async fn catalog_at(&self, position: Timestamp) -> Result<Catalog> {
-        self.shard.router().require_feature(Feature::ChangeStreams)?;
         self.shard.kv().catch_up().await?;
         // A read moves the clocks up to its timestamp, and this one may come from a client.
         if position > self.shard.sequencer().next() {

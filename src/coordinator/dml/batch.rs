@@ -16,7 +16,7 @@
 
 use super::{by_prefix, journaling, one_row::writes_of};
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::TabletId, join::join_all, value::Value},
+    base::{boxed::boxed, ids::TabletId, join::join_all, value::Value},
     catalog::Table,
     coordinator::{
         execution::{
@@ -127,9 +127,7 @@ pub fn is_batchable(statement: &Statement) -> bool {
 
 /// Whether the session's transaction, or the one that it would open, can take a batch that locks or changes rows.
 pub fn takes_locks(connection: &Connection) -> bool {
-    may_run_ahead(connection)
-        && !connection.settings.is_read_only()
-        && connection.core.shard.router().is_enabled(Feature::RowPrograms)
+    may_run_ahead(connection) && !connection.settings.is_read_only()
 }
 
 /// Runs the session's next statement together with those that follow it. It leaves a single one alone.
@@ -163,7 +161,7 @@ pub async fn run_batch<'a>(
     if only_reads && (view.transaction.is_none() || core.shard.transactions().is_broken(Broken::IgnoresPipelineOrder)) {
         let view = BatchView { snapshot: view.snapshot, is_latest: !members.reads_snapshot, catalog: version };
         execution.connection.cancel.race(boxed(members.read_snapshot(execution.connection, view))).await?;
-    } else if core.shard.router().is_enabled(Feature::RowPrograms) {
+    } else {
         execution.begin_plan_checks(version);
         let parts = members.parts(execution);
         execution.end_plan_checks();

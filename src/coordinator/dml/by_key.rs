@@ -5,7 +5,7 @@
 
 use super::{journaling, one_row::commits_alone};
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::TabletId, write::Write},
+    base::{boxed::boxed, ids::TabletId, write::Write},
     catalog::{Table, index_keyspace::only_tablet},
     coordinator::execution::{
         Execution,
@@ -48,8 +48,7 @@ pub async fn run_by_key(
     let (catalog, table) = (&*context.session.catalog, &*program.change.table);
     // Tablets know only committed tables and keyspaces.
     let is_committed = !table.id.is_temporary() && execution.connection.catalog_change().is_none();
-    let is_possible = is_committed && execution.connection.core.shard.router().is_enabled(Feature::RowPrograms);
-    let Some(keyspace) = catalog.keyspace(table.keyspace).filter(|_| is_possible) else { return Ok(Applied::GaveUp) };
+    let Some(keyspace) = catalog.keyspace(table.keyspace).filter(|_| is_committed) else { return Ok(Applied::GaveUp) };
     let Some((tablet, key, arguments)) = program.bind(context, keyspace) else { return Ok(Applied::GaveUp) };
     if journaling::needs_pipeline(execution.connection, program, &key) {
         return Ok(Applied::GaveUp);

@@ -3,7 +3,7 @@
 
 use super::batch::undo;
 use crate::{
-    base::{batch::Batch, boxed::boxed, features::Feature, ids::TabletId},
+    base::{batch::Batch, boxed::boxed, ids::TabletId},
     coordinator::{
         execution::{Execution, admission::clock::reads_latest, query::kept::Kept},
         state::connection::Connection,
@@ -31,7 +31,7 @@ pub(super) fn bind(connection: &Connection, program: &ChangeProgram, context: &C
     // Giving up would release the locks that earlier attempts have collected.
     connection.kv().is_none_or(|open| !open.has_unused_locks()).then_some(())?;
     // Tablets know only committed tables and keyspaces.
-    (connection.catalog_change().is_none() && shard.router().is_enabled(Feature::PrefixChanges)).then_some(())?;
+    connection.catalog_change().is_none().then_some(())?;
     let keyspace = context.session.catalog.keyspace(table.keyspace).filter(|it| !has_followers(shard.kv(), it))?;
     let (_, key, arguments) = program.bind(context, keyspace)?;
     let tablet = keyspace.partitions()[partition_of(keyspace, table, &key)?].tablet;

@@ -5,7 +5,7 @@
 
 use super::one_row::{changed_one, commits_alone};
 use crate::{
-    base::{batch::Batch, boxed::boxed, features::Feature, ids::TabletId, time::Timestamp, value::Value},
+    base::{batch::Batch, boxed::boxed, ids::TabletId, time::Timestamp, value::Value},
     catalog::{Keyspace, index_keyspace::only_tablet},
     coordinator::execution::{
         Execution,
@@ -65,7 +65,6 @@ fn may_claim(execution: &Execution<'_>, statement: &Statement) -> bool {
     commits_alone(execution)
         // That level validates the range at the commit.
         && execution.connection.settings.level() != Level::Serializable
-        && execution.connection.core.shard.router().is_enabled(Feature::RowClaims)
         && reads_raft_only(execution.connection, statement)
 }
 

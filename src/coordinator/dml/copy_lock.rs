@@ -3,7 +3,7 @@
 //! A cursor that locks rows as they are fetched cannot run again either, and waits in the same way.
 
 use crate::{
-    base::{features::Feature, lock_mode::LockMode, value::Value},
+    base::{lock_mode::LockMode, value::Value},
     catalog::Table,
     coordinator::{
         execution::{
@@ -25,7 +25,6 @@ use std::sync::Arc;
 /// Whether the inserts of a COPY may take keys that were deleted after its snapshot.
 pub fn ignores_snapshot(connection: &Connection) -> bool {
     connection.settings.level() == Level::ReadCommitted
-        && connection.core.shard.router().is_enabled(Feature::IntegrityChecks)
 }
 
 /// Whether it is a COPY TO of a query that locks rows. It takes all locks before it sends a row, so that it can run again.

@@ -12,7 +12,6 @@ use crate::{
         batch::{Batch, Column, ColumnData, Strings},
         boxed::boxed,
         convert::number,
-        features::Feature,
         ids::TabletId,
         sqlstate::SqlState,
         value::Value,
@@ -223,7 +222,7 @@ async fn buffer(
         return Ok(());
     }
     let expected = Expected::Nothing;
-    if open.has_savepoint() && execution.connection.core.shard.router().is_enabled(Feature::RowPrograms) {
+    if open.has_savepoint() {
         let call = TryWrites { transaction, snapshot, statement, writes, tables, lock_timeout, expected };
         return boxed(try_writes(execution, tablet, call)).await;
     }

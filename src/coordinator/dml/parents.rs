@@ -5,7 +5,6 @@ use super::{Reference, journaling::record_insert, one_row::commits_alone, pipeli
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::TabletId,
         lock_mode::{LockWait, RowLockMode},
         value::Value,
@@ -57,7 +56,7 @@ pub async fn insert_child(
     parents: Vec<ParentRow<'_>>,
 ) -> Result<()> {
     let (table, router) = (&*program.table, execution.connection.core.shard.router());
-    let may_commit = commits_alone(execution) && router.is_enabled(Feature::RowPrograms);
+    let may_commit = commits_alone(execution);
     if let Some(tablet) = tablet.filter(|tablet| may_commit && parents.iter().all(|it| it.tablet == *tablet)) {
         let snapshot = router.tablets().own().begin_snapshot();
         let tables = Vec::from_iter(parents.iter().map(|it| &*it.parent.table).chain([table]).map(TableUse::of));

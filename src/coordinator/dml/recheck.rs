@@ -9,7 +9,6 @@ use super::pipeline::bind;
 use crate::{
     base::{
         batch::{Batch, Column},
-        features::Feature,
         lock_mode::RowLockMode,
         row,
         time::Timestamp,
@@ -30,9 +29,7 @@ pub const ROWS_AT_ONCE: usize = 256;
 /// Whether the running statement may recheck rows of a table, and other transactions can change any.
 pub fn is_wanted(execution: &mut Execution<'_>, table: &Table) -> bool {
     let transaction = execution.transaction();
-    transaction.level() == Level::ReadCommitted
-        && !transaction.has_locked_table(table.id)
-        && execution.connection.core.shard.router().is_enabled(Feature::RowRechecks)
+    transaction.level() == Level::ReadCommitted && !transaction.has_locked_table(table.id)
 }
 
 /// No locks yet, under the running statement number. The write of a row takes a stronger mode if it changes a key.

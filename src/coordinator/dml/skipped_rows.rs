@@ -77,13 +77,11 @@ impl SkippedRows<'_> {
     }
 
     async fn change_locked(&self, execution: &mut Execution<'_>, returned: &mut Kept) -> Result<u64> {
-        let (table, catalog, core) =
-            (&**self.target.table, execution.connection.catalog(), execution.connection.core.clone());
+        let (table, catalog) = (&**self.target.table, execution.connection.catalog());
         let recheck = self.target.recheck.ok_or_else(|| Error::internal("a fragment has skipped rows unasked"))?;
         let positions = &Vec::from_iter(table.live_columns().map(|(position, _)| position));
-        let (kind, returning, context, router) = (&self.kind, self.returning, self.context, core.shard.router());
-        let row_writes =
-            RowWrites { table, layout: layout(&catalog, table)?, kind, returning, positions, context, router };
+        let (kind, returning, context) = (&self.kind, self.returning, self.context);
+        let row_writes = RowWrites { table, layout: layout(&catalog, table)?, kind, returning, positions, context };
         let mut count = 0;
         for keys in self.keys.chunks(ROWS_AT_ONCE) {
             let mut newer = NewerRows::read(execution, (table, recheck), keys, (context, self.view)).await?;

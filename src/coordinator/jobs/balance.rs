@@ -5,7 +5,7 @@
 use crate::{
     base::ids::{Seat, TableId, TabletId},
     catalog::Catalog,
-    cluster::{self, Feature, Topology, Usage, proto::PartitionOps},
+    cluster::{self, Topology, Usage, proto::PartitionOps},
     coordinator::state::{
         shared::Core,
         status::report::{ANSWER_MAX, ask_all_cores},
@@ -36,7 +36,7 @@ pub(super) struct Balancer {
 impl Balancer {
     /// Runs a round if one is due.
     pub async fn poll(&mut self, core: &Core, topology: &Topology) -> Result<()> {
-        if !topology.is_replicated() || !topology.is_enabled(Feature::PlacementRules) {
+        if !topology.is_replicated() {
             return Ok(());
         }
         let (now, interval) = (core.shard.env().now(), topology.settings.hot_spot_interval);

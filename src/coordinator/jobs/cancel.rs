@@ -5,10 +5,7 @@
 
 use super::{CATALOG_LOCK_TIMEOUT, catalog_transaction::CatalogTransaction};
 use crate::{
-    base::{
-        features::Feature,
-        ids::{ShardId, TableId, TabletId},
-    },
+    base::ids::{ShardId, TableId, TabletId},
     catalog::{Catalog, Keyspace, repartition, replacement},
     cluster::{Change, Job, JobId, Topology},
     coordinator::state::{shared::Core, status::job_list},
@@ -20,15 +17,11 @@ use std::{rc::Rc, sync::Arc};
 
 /// The stored topology, which has every cancellation so far. The core's own may lag behind it.
 pub async fn latest_topology(core: &Core) -> Result<Arc<Topology>> {
-    match core.shard.router().is_enabled(Feature::PlacementRules) {
-        true => core.shard.control().change_topology(Change::ExpirePause).await,
-        false => Ok(core.shard.control().topology()),
-    }
+    core.shard.control().change_topology(Change::ExpirePause).await
 }
 
 /// Cancels a job, and describes it.
 pub async fn run(core: &Rc<Core>, id: JobId) -> Result<Job> {
-    core.shard.router().require_feature(Feature::PlacementRules)?;
     let job = match id {
         // These must not wait for a long schema change.
         JobId::Node(_) | JobId::Replica(..) | JobId::Index(_) => {

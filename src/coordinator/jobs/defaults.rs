@@ -27,15 +27,9 @@ pub async fn settle(core: &Rc<Core>, wanted: Preset, choice: Choice) -> Result<(
         Ok(())
     };
     while is_to_be_stored(&core.shard.catalog(), wanted, choice)? {
-        let feature = match (choice, wanted) {
-            (Choice::Assumed, _) => Feature::CorrectedResults,
-            (_, Preset::Scalable) => Feature::AutoPartitioning,
-            _ => Feature::PostgresDefaults,
-        };
-        match core.shard.router().require_feature(feature) {
-            // Older nodes begin with the defaults `distdb`, and may serve already.
-            Err(_) if wanted == Preset::Distdb || choice == Choice::Assumed => return Ok(()),
-            enabled => enabled?,
+        // Nodes of release 0.4 begin with the defaults `distdb`, and may serve already.
+        if choice == Choice::Assumed && core.shard.router().require_feature(Feature::CorrectedResults).is_err() {
+            return Ok(());
         }
         // Storing it twice changes nothing, so even an attempt with an unknown outcome can be repeated.
         match change_catalog(core, store).await {

@@ -14,7 +14,7 @@ use super::{
     running,
 };
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::KeyspaceId},
+    base::{boxed::boxed, ids::KeyspaceId},
     catalog::SYSTEM_KEYSPACE,
     cluster::{self, Topology},
     coordinator::state::shared::Core,
@@ -148,9 +148,9 @@ pub(super) async fn run(core: Weak<Core>) {
         let leads = core.shard.tablets().peek(topology.system_tablet()).is_some();
         if leads {
             cancel::expire_pause(&core, &topology).await;
-            auto_placement.poll(&core, &topology);
+            auto_placement.poll(&core);
         }
-        match topology.settings.hot_spot_interval.filter(|_| leads && topology.is_enabled(Feature::PlacementRules)) {
+        match topology.settings.hot_spot_interval.filter(|_| leads) {
             Some(seconds) => {
                 let now = env.now();
                 let elapsed = now.saturating_sub(*interval_began.get_or_insert(now));

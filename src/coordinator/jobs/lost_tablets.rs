@@ -3,7 +3,7 @@
 //! They are not simply removed: their pool may be in use, and their survivors may know the outcomes of in-doubt transactions.
 
 use crate::{
-    base::{features::Feature, ids::TabletId},
+    base::ids::TabletId,
     catalog::{Catalog, Keyspace, Table},
     cluster::{Change, Topology},
     control::survivors::plan_rebuild,
@@ -29,7 +29,7 @@ fn unused(topology: &Topology, catalog: &Catalog) -> Vec<TabletId> {
 /// Returns whether there were any.
 pub(super) async fn rebuild_unused(shard: &Shard) -> Result<bool> {
     let topology = shard.control().topology();
-    if !topology.is_enabled(Feature::TabletRecovery) || unused(&topology, &shard.catalog()).is_empty() {
+    if unused(&topology, &shard.catalog()).is_empty() {
         return Ok(false);
     }
     shard.control().refresh_catalog().await?;

@@ -10,7 +10,6 @@
 use super::{CATALOG_LOCK_TIMEOUT, catalog_transaction::CatalogTransaction, tablet::changed};
 use crate::{
     base::{
-        features::Feature,
         ids::{IndexId, KeyspaceId, Seat, TabletId},
         join::join_all,
         key,
@@ -164,7 +163,7 @@ impl<'a> MultiMigration<'a> {
         let accepts = accepts.bounds().iter().cloned().map(Bytes::from).collect();
         let (keyspace, multi) = (self.span.keyspace, self.core.shard.tablets().multi());
         // The copy lacks the tombstones that this replica has purged, so a late write must not take their absence for a new row.
-        let purged = match replicas.tablet == self.target.tablet && self.router().is_enabled(Feature::IntegrityChecks) {
+        let purged = match replicas.tablet == self.target.tablet {
             true => multi.purged(self.source.tablet, keyspace).await?.0,
             false => 0,
         };

@@ -11,7 +11,6 @@
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        features::Feature,
         ids::{KeyspaceId, NodeId, TableId, TransactionId},
         sqlstate::SqlState,
     },
@@ -145,8 +144,7 @@ impl Survey {
 
     async fn take(core: &Rc<Core>, request: PauseRequest, hold_max: Duration) -> Result<Survey> {
         let (env, topology) = (core.shard.env(), core.shard.control().topology());
-        let pauses = core.shard.router().is_enabled(Feature::AutoPartitioning)
-            && !core.shard.transactions().is_broken(Broken::SwitchesWithoutPause);
+        let pauses = !core.shard.transactions().is_broken(Broken::SwitchesWithoutPause);
         let nodes = topology.members.iter().filter(|(_, it)| pauses && !it.is_lost).map(|(node, _)| *node).collect();
         let mut round = Round { core: core.clone(), nodes, request: PauseRequest { id: env.random_u64(), ..request } };
         let (began, mut longest) = (env.now(), Duration::ZERO);

@@ -9,7 +9,7 @@ use crate::{
         ids::{NodeId, TabletId},
     },
     catalog::{Catalog, Keyspace, Partitioner, Replication, ReplicationMode, repartition, ring},
-    cluster::{Change, Feature, Member, Mode, Place, Pool, SpreadChange, Tablet, Topology},
+    cluster::{Change, Member, Mode, Place, Pool, SpreadChange, Tablet, Topology},
     coordinator::state::shared::Core,
     error::Result,
     kv::history::{self, UnusedTablets},
@@ -142,7 +142,7 @@ fn stranded_tablets(core: &Core, topology: &Topology) -> Vec<TabletId> {
 
 /// Makes those tablets spare, so that they get no partitions and the removal ends. Returns whether there were any.
 async fn retire_stranded(core: &Core, topology: &Topology) -> Result<bool> {
-    if !topology.is_enabled(Feature::PlacementRules) || stranded_tablets(core, topology).is_empty() {
+    if stranded_tablets(core, topology).is_empty() {
         return Ok(false);
     }
     // A new leader may not know all tables yet, and would take their tablets for unused.

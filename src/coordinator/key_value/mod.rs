@@ -40,7 +40,7 @@ use self::{
 };
 use super::Coordinator;
 use crate::{
-    base::{boxed::boxed, features::Feature, sqlstate::SqlState, time::Timestamp},
+    base::{boxed::boxed, sqlstate::SqlState, time::Timestamp},
     env::signal::Signal,
     error::{Error, Result},
     kv::{
@@ -204,9 +204,6 @@ impl Records<'_> {
     /// Begins a transaction, whose snapshot is taken now.
     pub async fn begin(self, options: TransactionOptions) -> Result<TransactionHandle> {
         transaction::check_options(&options)?;
-        if options.shared_read_locks {
-            self.kv().router().require_feature(Feature::TableRecords)?;
-        }
         let mut transaction = RecordTransaction::begin(self.0, options).await?;
         transaction.mark_as_block();
         transaction.seal().await?;

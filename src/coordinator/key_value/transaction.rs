@@ -21,7 +21,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{TableId, TabletId},
         key::PREFIX_BYTES,
         limits::{RECORD_TRANSACTION_BYTES_MAX, RECORD_TRANSACTION_KEYS_MAX},
@@ -413,8 +412,6 @@ impl RecordTransaction {
         check_current(&self.kv().router().catalog(), namespace).map_err(Error::with_stale_catalog)?;
         let (tables, wait) = (vec![namespace.version()], lock_wait(&self.options));
         let locked = if lock == KeyLock::Shared {
-            // An older leader would not keep the lock of a key without a value.
-            self.kv().router().require_feature(Feature::TableRecords)?;
             let request =
                 LockRequest { mode: LockMode::SHARED_KEY, waits: true, skips_changed: false, is_covered: false };
             boxed(self.inner.kv().lock_rows(tables, &stored, request, wait)).await.map(drop)

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 /// The samples of all nodes in one answer. A larger cluster gets longer steps.
 const SAMPLES_MAX: u64 = 3 * 1440;
 
-/// The answers by node name, and the nodes that gave none. A node of an older release refuses the call.
+/// The answers by node name, and the nodes that gave none.
 async fn collect(core: &Core, request: impl Fn(NodeId) -> HistoryRequest) -> (Vec<(String, History)>, Vec<String>) {
     let (topology, mut found, mut missing) = (core.shard.control().topology(), Vec::new(), Vec::new());
     let call = |node| calls::GetHistory { request: Proto(request(node)) };

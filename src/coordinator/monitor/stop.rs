@@ -1,6 +1,4 @@
 //! Whether this node may be stopped: every tablet in use with a replica here must stay available without it.
-//!
-//! It uses only calls that format 2 had, so it also works during a rolling upgrade.
 
 use crate::{
     base::{

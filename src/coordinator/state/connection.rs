@@ -23,7 +23,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{ColumnId, DatabaseId, RoleId, StorageId, TableId},
         sqlstate::SqlState,
         text::Style,
@@ -36,7 +35,6 @@ use crate::{
         access::{Actor, Scope},
         expr::SessionFacts,
         plan::Statement,
-        syntax::utility::Isolation,
     },
 };
 use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
@@ -235,9 +233,6 @@ impl Connection {
         sql::settings::check_permitted_in_session(name, catalog.roles().is_superuser(self.actor(&catalog).role))?;
         if let Some(value) = value {
             self.login.check_setting(&self.settings, &catalog, name, value)?;
-            if name.ends_with("transaction_isolation") && Isolation::named(value) == Some(Isolation::Serializable) {
-                self.core.shard.router().require_feature(Feature::ApplicationSql)?;
-            }
         }
         self.settings.set(name, value, local, has_queried)?;
         if let Some(open) = &mut self.transaction {

@@ -261,9 +261,9 @@ impl Modifier {
     /// See [`RowWrites::make`].
     fn writes(&self, batch: &Batch, each: impl FnMut(Vec<Write>)) -> Result<Option<Batch>> {
         let Modify { table, kind, returning, .. } = &self.modify;
-        let (layout, router) = (Layout::new(table, &self.keyspaces.rows), self.tablet.fragments.router());
+        let layout = Layout::new(table, &self.keyspaces.rows);
         let (returning, positions, context) = (returning.as_deref(), &self.positions, &self.context);
-        RowWrites { table, layout, kind, returning, positions, context, router }.make(batch, each)
+        RowWrites { table, layout, kind, returning, positions, context }.make(batch, each)
     }
 
     /// Sends the writes for other cores there.

@@ -3,14 +3,13 @@
 use crate::{
     base::{
         batch::{Batch, Column},
-        features::Feature,
         fiber,
         value::Value,
         write::Write,
     },
     catalog::Table,
     error::{Error, Result},
-    rpc::{ModifyKind, Router},
+    rpc::ModifyKind,
     sql::{
         expr::{self, Context, Expr},
         modify::Layout,
@@ -29,7 +28,6 @@ pub struct RowWrites<'a> {
     /// Stored position of each column of the rows, before the key.
     pub positions: &'a [usize],
     pub context: &'a Context,
-    pub router: &'a Router,
 }
 
 impl RowWrites<'_> {
@@ -49,7 +47,6 @@ impl RowWrites<'_> {
         let Some((keys, columns)) = batch.columns.split_last() else {
             return Err(Error::internal("a change of rows without columns"));
         };
-        let locks_key_changes = || self.router.is_enabled(Feature::IntegrityChecks);
         for row in 0..batch.rows {
             fiber::charge(ROW_UNITS);
             let Value::Bytea(key) = keys.value(row) else {
@@ -70,7 +67,7 @@ impl RowWrites<'_> {
                         new[*position] = column.value(row);
                     }
                     let mut writes = layout.update(&key, &old, &new)?;
-                    if let Some(lock) = layout.key_change_lock(&key, &old, &new).filter(|_| locks_key_changes()) {
+                    if let Some(lock) = layout.key_change_lock(&key, &old, &new) {
                         writes.insert(0, lock);
                     }
                     each(writes);

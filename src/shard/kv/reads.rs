@@ -19,7 +19,7 @@
 
 use super::Kv;
 use crate::{
-    base::{features::Feature, hash::HashMap, ids::TabletId, time::Timestamp},
+    base::{hash::HashMap, ids::TabletId, time::Timestamp},
     rpc::reads::{TabletAnswer, read_keys},
     tablet::reads::BatchView,
     txn::latest::KeyVersion,
@@ -45,10 +45,10 @@ pub struct Fetched {
     pub predates: bool,
 }
 
-/// Whether [`fetch`] may be used: all nodes know the call, and this one has had an epoch since it started.
+/// Whether [`fetch`] may be used: this node has had an epoch since it started.
 #[inline]
 pub fn is_available(kv: &Kv) -> bool {
-    kv.router().is_enabled(Feature::BatchedCalls) && !kv.control().is_provisional()
+    !kv.control().is_provisional()
 }
 
 /// Reads keys with one call to each core. A key gets `None` if it has to be read by itself: its leader is not known, a commit of

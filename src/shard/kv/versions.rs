@@ -46,7 +46,7 @@ pub struct VersionScan {
 }
 
 impl VersionScan {
-    /// This node must have drawn or seen `until`. The caller holds the horizon at `since`, and checks the feature `change_streams`.
+    /// This node must have drawn or seen `until`. The caller holds the horizon at `since`.
     pub fn new(router: &Router, tablets: Vec<TabletId>, mut query: VersionQuery) -> VersionScan {
         query.sources.sort_by(|one, other| one.prefix.cmp(&other.prefix));
         let (unread, pages) = Default::default();

@@ -142,16 +142,6 @@ impl Journal {
         }
     }
 
-    /// See [`Group::takes_sstables`].
-    pub fn takes_sstables(&self) -> bool {
-        matches!(self, Journal::Replicated(replicated) if replicated.group.takes_sstables())
-    }
-
-    /// See [`Group::takes_long_values`].
-    pub fn takes_long_values(&self) -> bool {
-        if let Journal::Replicated(replicated) = self { replicated.group.takes_long_values() } else { true }
-    }
-
     /// See [`Group::acknowledgement`].
     #[inline]
     pub fn acknowledgement(&self, position: LogPosition) -> Option<Acknowledgement> {
@@ -177,14 +167,6 @@ pub trait Group {
     /// Fails if too many replicas have used so much of their disk reserves.
     fn check_reserve(&self, _from: ReserveUse) -> Result<()> {
         Ok(())
-    }
-    /// Whether all replicas can read split rows.
-    fn takes_long_values(&self) -> bool {
-        false
-    }
-    /// Whether all replicas can read records with SSTables.
-    fn takes_sstables(&self) -> bool {
-        false
     }
     /// What a commit that is already visible still has to wait for before it is acknowledged.
     fn acknowledgement(&self, _index: u64) -> Option<Acknowledgement> {

@@ -147,19 +147,11 @@ impl Transactions {
             self.check_size(entry.key, entry.value).map_err(|failure| failure.of_row(entry.row))?;
         }
         self.check_budgets(pack.iter().map(|entry| (entry.key, entry.value)))?;
-        let (transaction, journal) = (writer.transaction, &self.0.journal);
+        let transaction = writer.transaction;
         let _counted = self.0.handover.packs.clone();
         self.check_space()?;
         self.admit(writer, tables).await?;
-        let (snapshot, has_begun) = {
-            let mut state = self.0.state.borrow_mut();
-            let open = writer.open(&mut state)?;
-            (open.snapshot, open.load.bytes > 0)
-        };
-        // A load that was begun by the previous leader shows that the feature is enabled, if this core has not heard of that yet.
-        if journal.is_replicated() && !journal.takes_sstables() && !has_begun {
-            return self.write_pack(writer, &pack).await;
-        }
+        let snapshot = writer.open(&mut self.0.state.borrow_mut())?.snapshot;
         self.0.lsm.throttle().await;
         if self.is_worth_a_table(transaction, pack.bytes()) {
             // What the transaction wrote before comes before it in the tree as well.

@@ -39,7 +39,6 @@ pub enum LockTarget {
     Row(TableId),
     Advisory(AdvisoryKey),
     /// The numbers of a [`Resource`](crate::catalog::Resource). If the first is 0 it is an internal lock, which is not listed.
-    /// Needs `Feature::ObjectLocks`.
     Object([u32; 3]),
 }
 

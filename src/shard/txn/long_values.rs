@@ -124,7 +124,7 @@ impl Splitter<'_> {
             // The storage is temporary, or new in the writer's transaction. `kv.records` gets a new one only while it is locked.
             None => !storage.is_temporary() && records.is_some_and(|table| fences.is_locked(table)),
         };
-        !stays_whole && self.0.journal().takes_long_values()
+        !stays_whole
     }
 
     /// Whether a bulk needs [`Splitter::split_bulk`].

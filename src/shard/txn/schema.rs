@@ -103,7 +103,7 @@ impl TableUse {
         TableUse { table, version }
     }
 
-    /// Follows the table's version in a call that only takes KEY SHARE locks (`fence.rs`). Needs the feature `object_locks`.
+    /// Follows the table's version in a call that only takes KEY SHARE locks (`fence.rs`).
     pub fn key_share(table: TableId) -> TableUse {
         TableUse::new(table, KEY_SHARE_VERSION)
     }

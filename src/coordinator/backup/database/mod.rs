@@ -21,12 +21,11 @@ pub use rows::OidTranslation;
 use self::members::Members;
 use super::{
     TableChoice,
-    restore::{LOCK_TIMEOUT, decode_catalog, prepare_target, require_features},
+    restore::{LOCK_TIMEOUT, decode_catalog, prepare_target},
     table::commit,
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{DatabaseId, SchemaId, StorageId, TableId},
         time::Timestamp,
     },
@@ -68,8 +67,6 @@ pub struct DatabaseRestore {
 /// Takes a step, which may be repeated. `choice` has the names of the database.
 pub async fn run(core: &Core, step: DatabaseStep, choice: &TableChoice, rows: &[u8]) -> Result<DatabaseRestore> {
     let (kv, backup) = (core.shard.kv(), decode_catalog(rows)?);
-    kv.router().require_feature(Feature::ChangeStreams)?;
-    require_features(kv, &backup)?;
     kv.control().refresh_catalog().await?;
     let members = Members::find(&backup, choice)?;
     let (restore, id) = match step {

@@ -15,10 +15,9 @@ pub(super) mod definition;
 mod names;
 pub(super) mod objects;
 
-use super::restore::{LOCK_TIMEOUT, decode_catalog, prepare_target, require_features};
+use super::restore::{LOCK_TIMEOUT, decode_catalog, prepare_target};
 use crate::{
     base::{
-        features::Feature,
         ids::{StorageId, TableId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -62,8 +61,6 @@ pub struct TableRestore {
 /// Takes a step, which may be repeated.
 pub async fn run(core: &Rc<Core>, step: TableStep, choice: &TableChoice, rows: &[u8]) -> Result<TableRestore> {
     let (kv, backup) = (core.shard.kv(), decode_catalog(rows)?);
-    kv.router().require_feature(Feature::TabletRecovery)?;
-    require_features(kv, &backup)?;
     kv.control().refresh_catalog().await?;
     match step {
         TableStep::Begin(timestamp) => begin(core, &backup, choice, timestamp).await,

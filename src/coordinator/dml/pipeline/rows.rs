@@ -15,7 +15,6 @@ use crate::{
     base::{
         batch::{Batch, Column},
         boxed::boxed,
-        features::Feature,
         row,
         sqlstate::SqlState,
         value::Value,
@@ -253,7 +252,6 @@ impl Stage {
         let mut writes = writes.map_err(|error| row.located(error))?;
         if self.event == TriggerEvent::Update
             && let Some(lock) = layout.key_change_lock(&row.key, &row.old, &row.new)
-            && execution.connection.core.shard.router().is_enabled(Feature::IntegrityChecks)
         {
             writes.insert(0, lock);
         }

@@ -11,7 +11,7 @@ mod layout;
 
 use super::{change_catalog, home::home_tablet, running};
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::Seat},
+    base::{boxed::boxed, ids::Seat},
     catalog::{Catalog, index_conversion},
     cluster::{self, Topology, proto::DemandReport},
     coordinator::state::{shared::Core, status::report::ask_all_cores},
@@ -84,12 +84,9 @@ pub(super) struct Starter {
 
 impl Starter {
     /// To be called regularly on the core that leads the system tablet.
-    pub fn poll(&mut self, core: &Rc<Core>, topology: &Topology) {
+    pub fn poll(&mut self, core: &Rc<Core>) {
         let catalog = core.shard.catalog();
-        if Rc::strong_count(&self.token) > 1
-            || self.idle_at == Some(catalog.version())
-            || !topology.is_enabled(Feature::AutoPartitioning)
-        {
+        if Rc::strong_count(&self.token) > 1 || self.idle_at == Some(catalog.version()) {
             return;
         }
         if has_work(&catalog) {

@@ -2,7 +2,6 @@
 
 use crate::{
     base::{
-        features::Feature,
         ids::{DatabaseId, RoleId, Seat},
         sqlstate::SqlState,
     },
@@ -55,22 +54,14 @@ pub struct ClusterActivity {
 }
 
 impl ClusterActivity {
-    /// Asks every core. Until all nodes are upgraded, it asks only those of this node.
+    /// Asks every core.
     pub async fn collect(core: &Core, request: ActivityRequest) -> Result<ClusterActivity> {
-        let (router, topology) = (core.shard.router(), core.shard.control().topology());
+        let topology = core.shard.control().topology();
         let call = || calls::GetActivity { request: Proto(request) };
         if (request.counters || request.reset_database != 0) && core.shard.tablets().local_id().is_some() {
             super::live::tell_now(core).await?;
         }
         let mut all = ClusterActivity { reports: Vec::new(), missing: BTreeSet::new() };
-        if router.require_feature(Feature::ApplicationSql).is_err() {
-            for id in router.cores() {
-                all.reports.push((Seat { node: router.node(), core: id }, router.call_core(id, call()).await?.0));
-            }
-            all.missing =
-                topology.members.keys().filter(|it| **it != router.node()).map(|it| topology.name_of(*it)).collect();
-            return Ok(all);
-        }
         for (seat, reply) in ask_all_cores(core, &topology, ANSWER_MAX, call).await {
             match reply {
                 Some(report) => all.reports.push((seat, report.0)),
@@ -113,11 +104,7 @@ impl ClusterActivity {
 /// The role that a session of any node has logged in as; `None` if there is no such session.
 pub async fn role_of(core: &Core, process_id: i32) -> Result<Option<RoleId>> {
     let Some(seat) = core.seat_of(process_id) else { return Ok(None) };
-    let router = core.shard.router();
-    if seat.node != router.node() {
-        router.require_feature(Feature::ApplicationSql)?;
-    }
     let request = Proto(ActivityRequest { sessions: true, process_id, ..ActivityRequest::default() });
-    let report = router.call_seat(seat, calls::GetActivity { request }).await?;
+    let report = core.shard.router().call_seat(seat, calls::GetActivity { request }).await?;
     Ok(report.0.sessions.first().map(|session| RoleId(session.role)))
 }

@@ -4,7 +4,7 @@
 //! how many rows a table has now: those that ANALYZE found and what came and went since. Counts are lost at a restart.
 
 use crate::{
-    base::{boxed::boxed, features::Feature, hash::HashMap, ids::StorageId},
+    base::{boxed::boxed, hash::HashMap, ids::StorageId},
     catalog::{Catalog, Table},
     coordinator::state::{
         shared::Core,
@@ -162,7 +162,7 @@ pub async fn report_row_counts(core: Weak<Core>) {
 
 /// Has every core tell the others now. A cluster does without the nodes that do not answer.
 pub async fn tell_now(core: &Core) -> Result<()> {
-    if core.shard.router().has_other_nodes() && core.shard.router().is_enabled(Feature::SharedRowCounts) {
+    if core.shard.router().has_other_nodes() {
         boxed(ask_all_cores(core, &core.shard.control().topology(), ANSWER_MAX, || calls::ReportRowCounts)).await;
         return Ok(());
     }

@@ -9,7 +9,7 @@
 
 use super::lease::{Holder, Lease};
 use crate::{
-    base::{boxed::boxed, features::Feature, lock_mode::LockMode, sqlstate::SqlState},
+    base::{boxed::boxed, lock_mode::LockMode, sqlstate::SqlState},
     coordinator::state::{
         cancel::{Cancel, locks_lost},
         connection::Connection,
@@ -192,7 +192,6 @@ impl Connection {
     /// Asks the system tablet; gives the owner's statement that holds the lock.
     async fn acquire_advisory(&mut self, (key, mode): Lock, waits: bool) -> Result<Option<u32>> {
         let (kv, cancel, timeout) = (self.core.shard.kv().clone(), self.cancel.clone(), self.lock_timeout());
-        kv.router().require_feature(Feature::ApplicationSql)?;
         if self.advisory.held.len() >= LOCKS_MAX {
             return Err(Error::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
                 .with_hint(format!("A session can hold {LOCKS_MAX} advisory locks.")));

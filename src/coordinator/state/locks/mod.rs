@@ -9,7 +9,6 @@ use super::connection::Connection;
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::TableId,
         limits::LOCKS_BEFORE_CHANGE_MAX,
         lock_mode::{LockMode, LockWait, RowLockMode},
@@ -57,9 +56,7 @@ impl Connection {
         keys: &[Vec<u8>],
         request: LockRequest,
     ) -> Result<Vec<KeyState>> {
-        self.core.shard.router().require_feature(Feature::ApplicationSql)?;
-        let is_key_share = request.mode == LockMode::from(RowLockMode::KeyShare)
-            && self.core.shard.router().is_enabled(Feature::ObjectLocks);
+        let is_key_share = request.mode == LockMode::from(RowLockMode::KeyShare);
         let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
         let open = self.open_transaction();
         loop {
@@ -86,7 +83,7 @@ impl Connection {
     /// versions, so that a large change does not come to lock its table. The writes lock the rows that they change.
     pub async fn lock_before_change(&mut self, table: &Table, keys: &[Vec<u8>], mode: RowLockMode) -> Result<()> {
         let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
-        let Some(used) = self.use_for_locks(table) else { return Ok(()) };
+        let Some(used) = self.open_transaction().kv.table_use(table) else { return Ok(()) };
         let open = self.open_transaction();
         let is_covered = open.locks_before_change >= LOCKS_BEFORE_CHANGE_MAX;
         let request = LockRequest { mode: mode.into(), waits: true, skips_changed: false, is_covered };
@@ -102,14 +99,8 @@ impl Connection {
     /// See [`kv::Transaction::outlast_writers`](crate::kv::Transaction::outlast_writers).
     pub async fn outlast_writers(&mut self, table: &Table, keys: &[Vec<u8>]) -> Result<bool> {
         let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
-        let Some(used) = self.use_for_locks(table) else { return Ok(true) };
+        let Some(used) = self.open_transaction().kv.table_use(table) else { return Ok(true) };
         cancel.race(self.open_transaction().kv.outlast_writers(vec![used], keys, timeout)).await
-    }
-
-    /// `None` if no other transaction can write to the table, or if some nodes do not know row locks yet.
-    fn use_for_locks(&mut self, table: &Table) -> Option<TableUse> {
-        let has_locks = self.core.shard.router().is_enabled(Feature::ApplicationSql);
-        self.open_transaction().kv.table_use(table).filter(|_| has_locks)
     }
 
     /// Releases the locks that only earlier attempts at the statement took. If it is cancelled, the statement's rollback does that.
@@ -151,7 +142,6 @@ impl Connection {
     /// conflicts with theirs also fences the table.
     pub async fn lock_table_in(&mut self, table: TableId, mode: LockMode, wait: LockWait) -> Result<()> {
         let (cancel, timeout, waits) = (self.cancel.clone(), self.settings.limits().lock, wait == LockWait::Wait);
-        let has_names = self.core.shard.router().is_enabled(Feature::ApplicationSql);
         let committed = self.core.shard.catalog().table(table).map(|table| table.name.clone());
         let not_available = || {
             let message = format!("could not obtain lock on relation \"{}\"", committed.as_deref().unwrap_or_default());
@@ -159,7 +149,7 @@ impl Connection {
         };
         let kv = &mut self.open_transaction().kv;
         let is_own = committed.is_none() && kv.has_locked_table(table);
-        if has_names && !is_own && !cancel.race(kv.lock_name(LockTarget::Table(table), (mode, waits), timeout)).await? {
+        if !is_own && !cancel.race(kv.lock_name(LockTarget::Table(table), (mode, waits), timeout)).await? {
             return Err(not_available());
         }
         let is_news = !kv.has_locked_table(table);

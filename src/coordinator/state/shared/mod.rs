@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{DatabaseId, RoleId, Seat, ShardId, TabletId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -211,10 +210,6 @@ impl Core {
     /// Stops a session of any node; false if there is none.
     pub async fn stop(&self, process_id: i32, how: Stop) -> Result<bool> {
         let (Some(seat), router) = (self.seat_of(process_id), self.shard.router()) else { return Ok(false) };
-        if seat.node != router.node() {
-            // Older nodes number their sessions in another way.
-            router.require_feature(Feature::ApplicationSql)?;
-        }
         router.call_seat(seat, calls::CancelSession { session: process_id as u32 & SESSION_MASK, how }).await
     }
 
@@ -224,15 +219,13 @@ impl Core {
             return self.stop(process_id, Stop { secret: Some(i32::from_be_bytes(secret)), ends: false }).await;
         }
         let (Some(seat), router) = (self.seat_of(process_id), self.shard.router()) else { return Ok(false) };
-        router.require_feature(Feature::IntegrityChecks)?;
         router
             .call_seat(seat, calls::CancelWithKey { session: process_id as u32 & SESSION_MASK, key: key.to_vec() })
             .await
     }
 
-    /// Replaces a session's cancel key by a long one. `None` while a node that may get the cancel request takes only short keys.
+    /// Replaces a session's cancel key by a long one. `None` if the session has ended.
     pub fn lengthen_cancel_key(&self, process_id: i32) -> Option<Vec<u8>> {
-        self.shard.router().require_feature(Feature::IntegrityChecks).ok()?;
         let mut key = vec![0; LONG_KEY_BYTES];
         self.shard.env().fill_random(&mut key);
         self.sessions.borrow_mut().get_mut(&(process_id as u32 & SESSION_MASK))?.key.clone_from(&key);

@@ -7,7 +7,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{TableId, TransactionId},
     },
     catalog::{Object, Privileges, revocation::may_revoke},
@@ -103,9 +102,6 @@ impl Connection {
 
     /// Adds LISTEN, UNLISTEN or NOTIFY to the transaction.
     pub async fn on_commit(&mut self, action: Action) -> Result<()> {
-        if matches!(action, Action::Notify(_)) {
-            self.core.shard.router().require_feature(Feature::ApplicationSql)?;
-        }
         self.open_transaction();
         let memory = self.settings.memory();
         let limits = crate::fragment::scratch::SpillLimits { memory_bytes: memory.work, file_bytes: memory.temporary };

@@ -7,7 +7,6 @@ use super::{sealing, visibility::Made};
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        features::Feature,
         sqlstate::SqlState,
     },
     coordinator::state::connection::Connection,
@@ -54,7 +53,6 @@ pub fn adopt(connection: &mut Connection, snapshot: Snapshot) -> Boxed<'_, Resul
 /// SET TRANSACTION SNAPSHOT.
 pub(crate) async fn import(connection: &mut Connection, id: &str) -> Result<()> {
     check_adoptable(connection, "SET TRANSACTION SNAPSHOT")?;
-    connection.core.shard.router().require_feature(Feature::ChangeStreams)?;
     let transaction = connection.open_transaction().kv.id();
     let importing = exports::import(connection.core.shard.kv(), id, transaction, connection.database);
     let snapshot = connection.cancel.race(importing).await?;
@@ -64,7 +62,6 @@ pub(crate) async fn import(connection: &mut Connection, id: &str) -> Result<()> 
 /// Exports the snapshot that the transaction has taken, until the transaction ends. Returns its id.
 pub(crate) async fn export(connection: &mut Connection) -> Result<String> {
     let (kv, database) = (connection.core.shard.kv().clone(), connection.database);
-    kv.router().require_feature(Feature::ChangeStreams)?;
     if connection.open_transaction().kv.has_savepoint() {
         let error = Error::new(SqlState::ACTIVE_SQL_TRANSACTION, "cannot export a snapshot from a subtransaction");
         return Err(error.with_hint("Export it before the first savepoint."));

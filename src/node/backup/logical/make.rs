@@ -90,13 +90,12 @@ pub fn make_in(
     let (((mut made, saved), owner), is_whole) = loop {
         let earlier = Saved::names(store)?;
         // Before anything is created: the node may refuse.
-        let begun: Begun = ask(post, &begin).map_err(explain_old_node)?;
+        let begun: Begun = ask(post, &begin)?;
         let end = format!("/backup/end?backup={}", begun.backup);
         let is_whole = begun.skipped.as_ref().is_none_or(Vec::is_empty);
         // Each attempt is checked, since the node may have restarted on another directory.
         let slots = Anchor::slots(begun.anchor.as_ref());
         let copied = admit(store, begun.source.clone(), slots, rules.starts_over, post).and_then(|owner| {
-            check_honoured(options, &begun)?;
             if lock.is_none() {
                 lock = create_place(store)?;
             }
@@ -123,33 +122,10 @@ pub fn make_in(
     Ok((made, saved))
 }
 
-/// An older node ignores the options that it does not know.
-fn check_honoured(options: &ExportOptions, begun: &Begun) -> Result<()> {
-    let message = if options.as_of_micros.is_some() && begun.as_of.is_none() {
-        "this node cannot back up a past time"
-    } else if options.skips_unavailable && begun.skipped.is_none() {
-        "this node cannot skip unavailable tables"
-    } else {
-        return Ok(());
-    };
-    let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
-    Err(error.with_hint("Upgrade it, or ask a node of the cluster that is upgraded."))
-}
-
 /// The shared layout needs no lock.
 fn create_place(store: &Store) -> Result<Option<FolderLock>> {
     store.create()?;
     (!store.is_shared()).then(|| lock_place(&store.path(""))).transpose()
-}
-
-pub(super) fn explain_old_node(error: Error) -> Error {
-    match error.state() {
-        SqlState::UNDEFINED_OBJECT => {
-            Error::new(SqlState::FEATURE_NOT_SUPPORTED, "this node cannot make logical backups")
-                .with_hint("Upgrade it, or ask a node of the cluster that is upgraded.")
-        }
-        _ => error,
-    }
 }
 
 fn ask<T: DeserializeOwned>(post: Post<'_>, path: &str) -> Result<T> {

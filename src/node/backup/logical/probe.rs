@@ -3,9 +3,7 @@
 use super::{
     Post,
     changes::Anchor,
-    invalid_response,
-    make::explain_old_node,
-    retry,
+    invalid_response, retry,
     serve::{Begun, Page},
 };
 use crate::{
@@ -50,7 +48,7 @@ pub(super) fn check_admitted(store: &Store, starts_over: bool, post: Post<'_>) -
 }
 
 fn with_export<T>(post: Post<'_>, read: impl FnOnce(Begun) -> Result<T>) -> Result<T> {
-    let answer = post("/backup/begin?skip_unavailable=true", &[]).map_err(explain_old_node)?;
+    let answer = post("/backup/begin?skip_unavailable=true", &[])?;
     let begun: Begun = serde_json::from_value(answer).map_err(invalid_response)?;
     let end = format!("/backup/end?backup={}&stored=false", begun.backup);
     let found = read(begun);

@@ -292,9 +292,8 @@ impl HintStore {
                 Proto(MergeRequest { entries: entries.clone(), is_operation: true, ..MergeRequest::default() });
             let reply = self.router.call(tablet, calls::MergeRecords { request }).await?.0;
             if reply.too_old > 0 {
-                // A replica of an older version does not say which.
-                let is_dropped = |position: &u32| reply.dropped.is_empty() || reply.dropped.contains(position);
-                let late = (0..).zip(entries).filter(|(position, _)| is_dropped(position)).map(|(_, entry)| entry);
+                let late =
+                    (0..).zip(entries).filter(|(position, _)| reply.dropped.contains(position)).map(|(_, entry)| entry);
                 self.save_late(late.collect()).await?;
                 tracing::warn!(rows = reply.too_old, %tablet, "hinted writes came too late, and are in system.divergent_ops");
             }

@@ -4,7 +4,6 @@ use super::Quorums;
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{NodeId, Seat, ShardId, TabletId},
         join::{join_all, try_join_all},
         merge,
@@ -294,7 +293,6 @@ impl Quorums<'_> {
     fn uses_digests(self, replicas: &[Seat]) -> bool {
         self.table.multi.as_ref().is_some_and(|options| options.conflict == Conflict::Crdt)
             && replicas.first().is_some_and(|seat| seat.node == self.router().node())
-            && self.router().topology().is_enabled(Feature::CrdtDeltas)
     }
 
     /// `known` has another replica's records of the keys, or none.

@@ -25,7 +25,6 @@ use super::{Kv, outcomes::with_retries};
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        features::Feature,
         ids::{DatabaseId, NodeId, Seat, ShardId},
         join::join_all,
         sqlstate::SqlState,
@@ -106,7 +105,6 @@ fn check_name(name: &str) -> Result<()> {
 /// Creates a slot at the present position.
 pub fn create(kv: &Kv, new: NewSlot) -> Boxed<'_, Result<Created>> {
     boxed(async move {
-        kv.router().require_feature(Feature::ChangeStreams)?;
         check_name(&new.name)?;
         let tried = RefCell::default();
         with_retries(kv, async || try_create(kv, &new, &tried).await).await

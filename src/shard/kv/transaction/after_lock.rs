@@ -9,12 +9,7 @@ use super::{
     refresh::{catch_up_with_writes, compare, move_to_now},
     serializable::{Extent, are_unchanged},
 };
-use crate::{
-    base::{features::Feature, ids::StorageId},
-    error::Result,
-    rpc::Reread,
-    txn::Snapshot,
-};
+use crate::{base::ids::StorageId, error::Result, rpc::Reread, txn::Snapshot};
 
 /// After so many row locks and advisory locks, a transaction compares no more large scans for them.
 const LOCKS_WITH_FULL_SCANS_MAX: u32 = 4;
@@ -76,9 +71,7 @@ impl Transaction {
         let Some(from) = self.snapshot.as_ref().map(|old| old.timestamp()) else { return Ok(AfterLock::Moved) };
         let (following, is_exact) = (&mut self.reads.following, full_scans == FullScans::All);
         following.locks = following.locks.saturating_add(u32::from(full_scans == FullScans::Aggregated));
-        if (is_exact || following.locks <= LOCKS_WITH_FULL_SCANS_MAX)
-            && self.kv.router().is_enabled(Feature::ApplicationSql)
-        {
+        if is_exact || following.locks <= LOCKS_WITH_FULL_SCANS_MAX {
             following.full_scans = full_scans;
         }
         if following.has_stayed && !is_exact || !self.reads.is_complete() {
@@ -103,7 +96,7 @@ impl Transaction {
     /// Precedes the first read after a lock within a statement.
     pub async fn watch_reads(&mut self, without_epoch: bool) -> Result<()> {
         let Some(from) = self.snapshot.as_ref().map(|old| old.timestamp()) else { return Ok(()) };
-        if self.level != Level::Snapshot || !self.kv.router().is_enabled(Feature::ApplicationSql) {
+        if self.level != Level::Snapshot {
             return Ok(());
         }
         catch_up_with_writes(self, without_epoch).await?;

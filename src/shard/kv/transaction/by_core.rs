@@ -8,7 +8,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{Seat, TabletId, TransactionId},
         join::join_all,
         time::Timestamp,
@@ -37,7 +36,7 @@ pub(super) fn raft_leader(router: &Router, tablet: TabletId) -> Option<Seat> {
 impl Groups {
     /// `None` unless some participants share a core.
     pub fn of(router: &Router, participants: &[TabletId]) -> Option<Groups> {
-        if !router.leaders_can_change() || !router.is_enabled(Feature::BatchedCalls) {
+        if !router.leaders_can_change() {
             return None;
         }
         let mut seats: Vec<_> = participants.iter().map(|&tablet| (raft_leader(router, tablet), tablet)).collect();
@@ -47,7 +46,7 @@ impl Groups {
         (groups.len() < participants.len()).then_some(Groups(groups))
     }
 
-    /// Groups any tablets, each group in ascending order.
+    /// Groups any tablets, each group in ascending order. No group is empty.
     pub fn split(router: &Router, tablets: &[TabletId]) -> Vec<Vec<TabletId>> {
         Groups::of(router, tablets).map_or_else(|| tablets.iter().map(|it| vec![*it]).collect(), |groups| groups.0)
     }

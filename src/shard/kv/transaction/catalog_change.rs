@@ -17,7 +17,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{TabletId, TransactionId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -60,7 +59,7 @@ async fn commit_locked(transaction: &mut Transaction, change: CatalogChange) -> 
     let mut catalog = change.current.without_overlay();
     catalog::remove_unused_keyspaces(&change.base, &mut catalog);
     catalog.advance();
-    if change.is_exclusive && kv.router().is_enabled(Feature::ObjectLocks) {
+    if change.is_exclusive {
         catalog.mark_exclusive();
     }
     let prepared = prepare_catalog(kv, transaction, &change, &catalog).await;

@@ -5,7 +5,7 @@
 //! 2. An *id slot* (`catalog/header.rs`).
 //! 3. *Object locks*, for the footprint of each statement (`catalog/footprint.rs`).
 //! 4. The *commit lock*, under which the change moves to the newest version and writes the next. An exclusive change holds it from its
-//!    beginning. Until `Feature::ObjectLocks` is enabled every change is exclusive, and takes no other lock.
+//!    beginning.
 //!
 //! The first two belong to a second transaction, so that they outlast a rollback until its ids are issued.
 
@@ -16,7 +16,7 @@ use super::{
     table_lock::{self, CATALOG, Fencing},
 };
 use crate::{
-    base::{boxed::boxed, features::Feature, lock_mode::LockMode, sqlstate::SqlState},
+    base::{boxed::boxed, lock_mode::LockMode, sqlstate::SqlState},
     catalog::{Footprint, IdSlot, system_tablet},
     error::{Effect, Error, Result},
     kv::Kv,
@@ -56,14 +56,11 @@ impl CatalogLocks<'_> {
         self.0.begin_statement();
         self.0.catalog_statement = self.0.statement;
         let (kv, mut interrupt) = (self.0.kv.clone(), pin!(interrupt));
-        let has_object_locks = kv.router().is_enabled(Feature::ObjectLocks);
-        if self.0.catalog_change.is_some() || has_object_locks && access != CatalogAccess::Exclusive {
+        if self.0.catalog_change.is_some() || access != CatalogAccess::Exclusive {
             return future::or(async { Err(interrupt.await) }, self.begin_shared(access, timeout)).await;
         }
-        if has_object_locks {
-            let holder = future::or(async { Err(interrupt.as_mut().await) }, lock_layout(&kv, timeout)).await?;
-            self.0.layout_holder = Some(Box::new(holder));
-        }
+        let holder = future::or(async { Err(interrupt.as_mut().await) }, lock_layout(&kv, timeout)).await?;
+        self.0.layout_holder = Some(Box::new(holder));
         let read_at = self.take_commit_lock(timeout, interrupt).await?;
         self.0.catalog_change = Some(CatalogCopy::new(CatalogChange::new(kv.router().catalog(), Some(read_at))));
         Ok(())

@@ -1,13 +1,11 @@
 //! The calls that take, confirm and release a table lock on its tablets. `control/fences.rs` is the other side.
 //!
-//! Each step takes one call for each core that leads some of the tablets, and a table without writers is locked in one step. Until
-//! the cluster has the feature `object_locks`, each tablet is called by itself.
+//! Each step takes one call for each core that leads some of the tablets, and a table without writers is locked in one step.
 
 use super::{Fencing, all, by_core::Groups};
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{TableId, TabletId, TransactionId},
         sqlstate::SqlState,
     },
@@ -77,7 +75,6 @@ impl FenceRequest<'_> {
         if replies.iter().all(Option::is_none) && !self.tablets.iter().any(is_asynchronous) {
             return Ok(true);
         }
-        let draining = || drain(router, self.transaction, self.table, self.tablets);
         let mut holders: BTreeSet<TransactionId> = replies.into_iter().flatten().flatten().collect();
         while !holders.is_empty() {
             if self.fencing.no_wait {
@@ -85,8 +82,8 @@ impl FenceRequest<'_> {
             }
             self.admit_writers(&holders).await?;
             let drained = match patience {
-                Some(patience) => router.env().timeout(patience, draining()).await,
-                None => Some(draining().await),
+                Some(patience) => router.env().timeout(patience, self.drain()).await,
+                None => Some(self.drain().await),
             };
             if drained.transpose()?.is_none() {
                 return Ok(false);
@@ -99,12 +96,12 @@ impl FenceRequest<'_> {
         }
         // Each holder has left the core where it was found by now. It may have gone on to others before, and is perhaps still
         // committing there.
-        draining().await.map(|()| true)
+        self.drain().await.map(|()| true)
     }
 
     /// Keeps new writers out of all tablets.
     async fn fence(&self) -> Result<Vec<Undrained>> {
-        let (mut groups, mut replies) = (groups(self.router, self.tablets), Vec::new());
+        let (mut groups, mut replies) = (Groups::split(self.router, self.tablets), Vec::new());
         // The first tablet decides who comes first, so that no two have half of them each.
         groups.sort_unstable();
         let (first, others) = groups.split_at(1);
@@ -126,16 +123,17 @@ impl FenceRequest<'_> {
     async fn fence_at(&self, tablet: TabletId, others: &[TabletId]) -> Result<Vec<(TabletId, Undrained)>> {
         let FenceRequest { router, transaction, table, expected, .. } = *self;
         let Fencing { is_shared, spares_key_share, .. } = self.fencing;
-        if router.is_enabled(Feature::ObjectLocks) {
-            let others = others.to_vec();
-            let call = calls::FenceTablets { table, transaction, others, is_shared, spares_key_share, expected };
-            return router.call(tablet, call).await;
-        }
-        let holders = match is_shared {
-            true => router.call(tablet, calls::LockTableShared { table, transaction }).await?,
-            false => router.call(tablet, calls::LockTable { table, transaction, expected }).await?,
-        };
-        Ok(vec![(tablet, Some(holders))])
+        let others = others.to_vec();
+        router
+            .call(tablet, calls::FenceTablets { table, transaction, others, is_shared, spares_key_share, expected })
+            .await
+    }
+
+    /// Waits until nobody else writes to the table. Fails if the lock is not held on some tablet.
+    async fn drain(&self) -> Result<()> {
+        let FenceRequest { router, transaction, table, tablets, .. } = *self;
+        let request = || calls::DrainWriters { table, transaction };
+        all(tablets.iter().map(|&tablet| router.call(tablet, request())).collect()).await.map(drop)
     }
 
     /// Sets which transactions may write to the table in spite of the lock.
@@ -146,20 +144,6 @@ impl FenceRequest<'_> {
     }
 }
 
-/// The tablets that one call may cover. No group is empty.
-fn groups(router: &Router, tablets: &[TabletId]) -> Vec<Vec<TabletId>> {
-    match router.is_enabled(Feature::ObjectLocks) {
-        true => Groups::split(router, tablets),
-        false => tablets.iter().map(|tablet| vec![*tablet]).collect(),
-    }
-}
-
-/// Waits until nobody else writes to the table on these tablets. Fails if the lock is not held on one.
-async fn drain(router: &Router, transaction: TransactionId, table: TableId, tablets: &[TabletId]) -> Result<()> {
-    let request = || calls::DrainWriters { table, transaction };
-    all(tablets.iter().map(|&tablet| router.call(tablet, request())).collect()).await.map(drop)
-}
-
 /// Fails unless the current leaders of these tablets have the locks of all these tables.
 pub(super) async fn confirm(
     router: &Router,
@@ -167,12 +151,6 @@ pub(super) async fn confirm(
     tables: &[TableId],
     tablets: &[TabletId],
 ) -> Result<()> {
-    if !router.is_enabled(Feature::ObjectLocks) {
-        for &table in tables {
-            drain(router, transaction, table, tablets).await?;
-        }
-        return Ok(());
-    }
     let call = move |tablet, others| {
         router.call(tablet, calls::ConfirmFences { tables: tables.to_vec(), transaction, others })
     };
@@ -180,7 +158,7 @@ pub(super) async fn confirm(
         let done = call(group[0], group[1..].to_vec()).await?;
         all(group.iter().filter(|it| !done.contains(it)).map(|&tablet| call(tablet, Vec::new())).collect()).await
     };
-    all(groups(router, tablets).into_iter().map(confirm_group).collect()).await.map(drop)
+    all(Groups::split(router, tablets).into_iter().map(confirm_group).collect()).await.map(drop)
 }
 
 /// Releases the lock of one table or of all, and withdraws the requests for them.
@@ -202,7 +180,7 @@ pub(super) async fn release(
         all(left.map(|&tablet| alone(tablet)).collect()).await?;
         done.map(drop)
     };
-    all(groups(router, tablets).into_iter().map(release_group).collect()).await.map(drop)
+    all(Groups::split(router, tablets).into_iter().map(release_group).collect()).await.map(drop)
 }
 
 pub(super) fn lock_timeout() -> Error {

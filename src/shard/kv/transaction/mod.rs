@@ -62,7 +62,6 @@ use super::{Kv, Registration};
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        features::Feature,
         ids::{DatabaseId, TableId, TabletId, TransactionId},
         join::join_all,
         limits,
@@ -459,9 +458,8 @@ impl Transaction {
     /// The tables of a call that reads the rows which it writes or locks. Under READ COMMITTED its statement runs again if another
     /// transaction's lock of one of them has ended since the snapshot.
     pub fn reading_tables(&self, uses: Vec<TableUse>) -> TableUses {
-        let follows_locks = self.level == Level::ReadCommitted
-            && uses.iter().any(|used| !self.table_locks.is_used(used.table))
-            && self.kv.router().is_enabled(Feature::IntegrityChecks);
+        let follows_locks =
+            self.level == Level::ReadCommitted && uses.iter().any(|used| !self.table_locks.is_used(used.table));
         TableUses { uses, follows_locks, planned_with: self.planned_with }
     }
 

@@ -5,7 +5,7 @@
 
 use super::{Transaction, all};
 use crate::{
-    base::{features::Feature, sqlstate::SqlState},
+    base::sqlstate::SqlState,
     error::{Error, Result},
     rpc::calls,
     txn::Expected,
@@ -25,11 +25,9 @@ impl Transaction {
     /// Fails with 40001 if the statements so far may have missed some of the transaction's own writes.
     pub async fn check_own_writes(&mut self) -> Result<()> {
         let (router, version) = (self.kv.router(), self.kv.router().catalog_version());
-        if router.is_enabled(Feature::IntegrityChecks) {
-            let call = || calls::CheckOwnWrites { transaction: self.id, expected: Expected::Nothing };
-            let calls = self.participants.iter().map(|tablet| router.call(*tablet, call())).collect();
-            all(calls).await.map_err(lost)?;
-        }
+        let call = || calls::CheckOwnWrites { transaction: self.id, expected: Expected::Nothing };
+        let calls = self.participants.iter().map(|tablet| router.call(*tablet, call())).collect();
+        all(calls).await.map_err(lost)?;
         self.placed_under = version;
         Ok(())
     }

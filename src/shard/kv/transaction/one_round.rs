@@ -10,7 +10,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{TabletId, TransactionId},
         join::join_all,
         time::Timestamp,
@@ -48,7 +47,7 @@ pub(super) async fn commit(
     let router = kv.router();
     // While one participant is looked for, the keys on the others would be pending, and their readers would wait.
     let is_at_hand = |tablet| router.local_core(tablet).is_some() || raft_leader(router, tablet).is_some();
-    if !router.is_enabled(Feature::BatchedCalls) || !writes.iter().all(|(tablet, _)| is_at_hand(*tablet)) {
+    if !writes.iter().all(|(tablet, _)| is_at_hand(*tablet)) {
         return Ok(None);
     }
     let registration = kv.begin_transaction();

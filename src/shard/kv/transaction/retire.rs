@@ -3,7 +3,6 @@
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        features::Feature,
         ids::{Seat, StorageId, TabletId},
         join::join_all,
         time::Timestamp,
@@ -28,7 +27,6 @@ pub(super) async fn writes(kv: &Kv, base: &Catalog, catalog: &Catalog) -> Result
     let has_moved = tables.iter().any(|old| replacement::has_switched(catalog, old));
     if tables.is_empty()
         || router.network().is_none() && !has_moved
-        || !router.is_enabled(Feature::IntegrityChecks)
         || router.tablets().own().is_broken(Broken::ForgetsRetiredStorages)
     {
         return Ok(Vec::new());

@@ -7,7 +7,7 @@
 //! Invariant: no participant forgets a commit until all have confirmed it. Until then each has its prepare record or the decision,
 //! from which any of them finds the outcome after a crash or a failover (`txn/two_phase.rs`).
 //!
-//! Leader-follower tablets, whose replies wait for their followers, and clusters with older builds get a call for each transaction.
+//! Leader-follower tablets, whose replies wait for their followers, get a call for each transaction.
 
 use super::{
     all,
@@ -16,7 +16,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{Seat, TabletId, TransactionId},
         join::join_all,
         sqlstate::SqlState,
@@ -50,14 +49,11 @@ pub struct Unconfirmed {
     outbox: Outbox,
 }
 
-/// The core that probably leads a tablet, if the calls of the feature `row_programs` may end a transaction there.
+/// The core that probably leads a tablet, unless that is a leader-follower tablet.
 pub(super) fn leader(router: &Router, tablet: TabletId) -> Option<Seat> {
     match router.local_core(tablet) {
         Some(core) => Some(Seat { node: router.node(), core }),
-        None if router.is_enabled(Feature::BatchedCalls) && router.is_enabled(Feature::RowPrograms) => {
-            raft_leader(router, tablet)
-        }
-        None => None,
+        None => raft_leader(router, tablet),
     }
 }
 

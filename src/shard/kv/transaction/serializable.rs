@@ -14,7 +14,6 @@ use super::{Transaction, all, inner_reads::replace_shorter};
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{KeyspaceId, StorageId, TableId, TabletId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -149,7 +148,6 @@ async fn try_validate(transaction: &Transaction) -> Result<()> {
     let (Some(recorded), Some(snapshot)) = (&transaction.reads.recorder.0, &transaction.snapshot) else {
         return Ok(());
     };
-    router.require_feature(Feature::ApplicationSql)?;
     let catalog = router.catalog();
     let mut recorded = recorded.take();
     // No other transaction can write this one's own storages, and after a rollback to a savepoint no tablet could read them.
@@ -182,7 +180,7 @@ pub(super) async fn is_table_unchanged(transaction: &Transaction, table: TableId
     let Some(snapshot) = &transaction.snapshot else { return Ok(true) };
     let (router, from) = (transaction.kv.router(), snapshot.timestamp());
     let catalog = router.catalog();
-    let Some(table) = catalog.table(table).filter(|_| router.is_enabled(Feature::ApplicationSql)) else {
+    let Some(table) = catalog.table(table) else {
         return Ok(false);
     };
     transaction.kv.catch_up().await?;
@@ -200,9 +198,8 @@ pub(super) async fn are_unchanged(
     to: Timestamp,
 ) -> Result<bool> {
     let (router, transaction) = (transaction.kv.router(), transaction.id);
-    let stops_early = extent == Extent::FirstRows && router.is_enabled(Feature::IntegrityChecks);
     let check = |tablet, reads, storages: Vec<StorageId>| async move {
-        match stops_early && storages.is_empty() {
+        match extent == Extent::FirstRows && storages.is_empty() {
             true => router.call(tablet, calls::ValidateFirstRows { transaction, reads, from, to }).await,
             false => router.call(tablet, calls::ValidateCommit { transaction, reads, storages, from, to }).await,
         }

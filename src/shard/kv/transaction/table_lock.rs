@@ -12,7 +12,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{TableId, TabletId, TransactionId},
     },
     catalog::Catalog,
@@ -148,10 +147,8 @@ pub(super) async fn acquire(
     if (was_exclusive || was_held && fencing.is_shared) && (fencing.spares_key_share || !was_sparing) {
         return Ok(());
     }
-    let has_modes = transaction.kv.router().is_enabled(Feature::ObjectLocks);
-    let spares_key_share = fencing.spares_key_share && has_modes;
     // Yielding would release the lock that the transaction has.
-    let fencing = Fencing { spares_key_share, yields: fencing.yields && has_modes && !was_held, ..fencing };
+    let fencing = Fencing { yields: fencing.yields && !was_held, ..fencing };
     // Before the first call, so that the lock is also released if this future is dropped.
     let locks = &mut transaction.table_locks;
     locks.tablets.extend(tablets);
@@ -174,7 +171,7 @@ pub(super) async fn acquire(
     match &taken {
         Ok(()) => {
             lock.is_exclusive |= !fencing.is_shared;
-            lock.spares_key_share = spares_key_share;
+            lock.spares_key_share = fencing.spares_key_share;
         }
         // After a failed upgrade the transaction still relies on the weaker lock.
         Err(_) if was_held => {}
@@ -194,9 +191,6 @@ pub(super) async fn acquire(
 /// Waits for the end of the transactions that have written to a table or locked its rows. It keeps nobody out.
 /// `session` has the transaction and process id of a statement that waits for this, for deadlock detection and `pg_blocking_pids`.
 pub async fn await_table_writers(kv: &Kv, table: TableId, session: Option<(TransactionId, i32)>) -> Result<()> {
-    if !kv.router().is_enabled(Feature::ObjectLocks) {
-        return Ok(());
-    }
     let (mut waiter, tablets) = (Transaction::begin(kv), kv.tablets_for_change(Some(table), &kv.router().catalog()));
     let _link = session.map(|(transaction, process_id)| {
         waiter.set_session(process_id);

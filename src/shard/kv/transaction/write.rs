@@ -13,7 +13,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::TabletId,
         join::join_all,
         lock_mode::LockMode,
@@ -344,7 +343,7 @@ impl Transaction {
         });
         let used = self.table_use(table).filter(|_| !self.table_locks.is_used(table.id));
         let (Some(tablet), Some(used)) = (nearest, used) else { return Ok(true) };
-        let is_shared = mode == LockMode::RowShare && self.kv.router().is_enabled(Feature::ObjectLocks);
+        let is_shared = mode == LockMode::RowShare;
         let uses = [used].into_iter().chain(is_shared.then(|| TableUse::key_share(table.id))).collect();
         self.begin_statement();
         self.contacted.insert(tablet);

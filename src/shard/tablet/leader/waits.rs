@@ -177,14 +177,6 @@ impl txn::Group for LeaderJournal {
         self.proposer.hurry();
     }
 
-    fn takes_long_values(&self) -> bool {
-        self.proposer.takes_long_values()
-    }
-
-    fn takes_sstables(&self) -> bool {
-        self.proposer.takes_sstables()
-    }
-
     fn check_reserve(&self, from: ReserveUse) -> Result<()> {
         self.proposer.check_reserve(from)
     }

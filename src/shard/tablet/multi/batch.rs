@@ -17,7 +17,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{IndexId, StorageId},
         key,
         merge::{self, Cell, Change, Mutation},
@@ -399,7 +398,7 @@ impl<'a> Batch<'a> {
     /// The deltas of the long CRDT records of a draft that has not entered the batch yet.
     async fn deltas(&self, draft: &Draft) -> Vec<Delta> {
         let mut deltas = Vec::new();
-        if self.layout.peers.is_empty() || !self.layout.topology.is_enabled(Feature::CrdtDeltas) {
+        if self.layout.peers.is_empty() {
             return deltas;
         }
         for (entry, (key, row)) in (0..).zip(draft.iter().filter(|(_, row)| row.new.is_some())) {

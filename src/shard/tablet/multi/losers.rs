@@ -12,7 +12,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{NodeId, StorageId, TabletId},
         key::PREFIX_BYTES,
         merge,
@@ -68,7 +67,7 @@ impl LostWrite {
 }
 
 fn is_enabled(batch: &Batch<'_>) -> bool {
-    batch.replica.host.raft.is_some() && batch.layout.topology.is_enabled(Feature::MultiLeaderChecks)
+    batch.replica.host.raft.is_some()
 }
 
 /// Adds its history to a record that this replica has stamped, for a client's `request` or by itself.

@@ -138,7 +138,7 @@ async fn latest_of_keys(replica: &Replica, peer: &Peer, request: &MutateRequest)
 pub(super) fn check_not_ahead(replica: &Replica, peers: &[Rc<Peer>]) -> Result<()> {
     let (own, now, mut known, mut behind) = (replica.host.sequencer.last().millis(), replica.env().recently(), 0, 0);
     for peer in peers {
-        // A replica of an older version does not tell its clock.
+        // The clock is unknown until the peer has sent a summary.
         let clock = Timestamp(peer.summary.borrow().clock);
         if clock != Timestamp::MIN && replica.host.is_live(peer.place.seat) {
             let margin = now.saturating_sub(peer.heard_at.get()) + CLOCK_OFFSET_MAX;

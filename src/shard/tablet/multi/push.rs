@@ -18,7 +18,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{NodeId, StorageId},
         merge,
         modes::{self, Conflict, Links},
@@ -332,7 +331,7 @@ pub(super) async fn mutate(replica: &Rc<Replica>, mut request: MutateRequest) ->
     if quorum.wanted() > 1 && !follows_read && !Broken::StampsAlone.is_selected(replica.host.broken) {
         request.after = request.after.max(order::latest_of_quorum(replica, &request).await?.0);
     }
-    if quorum.wanted() > 1 && quorum.layout.topology.is_enabled(Feature::IntegrityChecks) {
+    if quorum.wanted() > 1 {
         clocks.compared(replica.env()).await;
     }
     let mut outcome = replica.queue.submit(Work::Mutate(request)).await?;

@@ -9,7 +9,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{Seat, TabletId},
         join::join_all,
     },
@@ -42,7 +41,6 @@ pub(super) struct Gathered(RefCell<BTreeMap<Seat, Vec<(TabletPush, Reply)>>>);
 pub(super) async fn send(replica: &Rc<Replica>, seat: Seat, push: PushRequest) -> Result<Summary> {
     let may_share = !push.wants_pull
         && replica.host.replica_count.get() > 1
-        && replica.layout().topology.is_enabled(Feature::RowPrograms)
         && push.operations.iter().map(Operation::bytes).sum::<usize>() <= PUSH_BYTES_MAX
         && replica.host.pushes.0.borrow().get(&seat).is_none_or(|pushes| pushes.len() < PUSHES_MAX);
     if may_share && let Some(summary) = send_with_others(replica, seat, push.clone()).await? {

@@ -2,7 +2,7 @@
 
 use super::Replica;
 use crate::{
-    base::{features::Feature, sqlstate::SqlState},
+    base::sqlstate::SqlState,
     error::{Error, Result},
     replication::raft::{self, Term},
     storage::reserve::ReserveUse,
@@ -40,16 +40,6 @@ impl txn::Group for Proposer {
             replica.group.borrow_mut().release();
         }
         (self.push)();
-    }
-
-    fn takes_long_values(&self) -> bool {
-        let link = self.replicas.upgrade().and_then(|replicas| replicas.0.link.borrow().clone());
-        link.is_some_and(|link| link.is_enabled(Feature::LongValues))
-    }
-
-    fn takes_sstables(&self) -> bool {
-        let link = self.replicas.upgrade().and_then(|replicas| replicas.0.link.borrow().clone());
-        link.is_some_and(|link| link.is_enabled(Feature::BatchedCalls))
     }
 
     fn check_reserve(&self, from: ReserveUse) -> Result<()> {

@@ -10,7 +10,6 @@ use super::{
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        features::Feature,
         ids::IndexId,
         key,
         sqlstate::SqlState,
@@ -65,9 +64,6 @@ pub struct Anchor {
 
 /// The valid slots of continuous backups.
 pub async fn backup_slots(shard: &Shard) -> Result<Vec<String>> {
-    if !shard.router().is_enabled(Feature::ChangeStreams) {
-        return Ok(Vec::new());
-    }
     let slots = slots::list(shard.kv()).await?.into_iter();
     Ok(slots.filter(|slot| slot.database.is_none() && slot.invalidation.is_none()).map(|slot| slot.name).collect())
 }
