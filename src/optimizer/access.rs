@@ -358,8 +358,7 @@ impl<'a> Question<'a> {
             if !data_type.has_ordered_keys() {
                 break;
             }
-            let is_null = || null(part.column, candidates).filter(|_| self.known.has_index_plans());
-            let fixed = equality(part.column, data_type, candidates).or_else(is_null);
+            let fixed = equality(part.column, data_type, candidates).or_else(|| null(part.column, candidates));
             if let Some(Served { bound, from, whole, seeks }) = fixed {
                 // Lists multiply: what would become too many seeks stays in the filter.
                 let lists = matches!(bound, Bound::In(_)) && prefix.seeks > 1.0;

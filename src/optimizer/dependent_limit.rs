@@ -52,8 +52,7 @@ impl First {
         let (known, slots) = (unnesting.planner.known, unnesting.slots);
         let is_stored =
             |key: &SortKey| matches!(key.expression, Expr::Column { position, .. } if plan.ids.contains(&position));
-        known.has_application_sql()
-            && self.keys.iter().all(is_stored)
+        self.keys.iter().all(is_stored)
             && plan.expressions().any(|part| reads_slots(part, slots))
             && plan.expressions().all(|part| !reads_slots(part, slots) || key_sides(part, slots).is_some())
             && scan_cost::has_first_rows(plan, &self.keys, expected_count(&self.count), known)

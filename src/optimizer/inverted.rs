@@ -45,7 +45,7 @@ pub fn searchable<'t>(table: &'t Table, known: &'t dyn Statistics) -> impl Itera
 /// The B-tree indexes with key expressions that a statement may read.
 fn computed<'t>(table: &'t Table, known: &'t dyn Statistics) -> impl Iterator<Item = &'t Index> {
     let has_expressions = |index: &&Index| index.is_readable() && !index.expressions.is_empty();
-    table.indexes.iter().filter(has_expressions).filter(|index| known.is_filled(index) && known.has_index_plans())
+    table.indexes.iter().filter(has_expressions).filter(|index| known.is_filled(index))
 }
 
 /// Whether an index of a table could use a hint.

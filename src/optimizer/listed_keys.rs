@@ -38,7 +38,7 @@ impl ListedKeys<'_> {
     pub fn plan(&self, known: &dyn Statistics) -> Option<Node> {
         let ListedKeys { table, columns, operands, keys, lists } = *self;
         let multiplies = lists.iter().filter(|list| matches!(list, Expr::InList { .. })).count() > 1;
-        let is_possible = multiplies && known.has_index_plans() && known.prefers_keys(table) && !table.is_multi();
+        let is_possible = multiplies && known.prefers_keys(table) && !table.is_multi();
         if !is_possible || keys.iter().flatten().any(Value::is_null) {
             return None;
         }

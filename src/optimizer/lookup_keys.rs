@@ -101,7 +101,7 @@ impl Target<'_> {
     }
 
     fn by_several(&self, keys: &[Key]) -> Option<Way> {
-        if keys.len() < 2 || !self.known.has_application_sql() {
+        if keys.len() < 2 {
             return None;
         }
         let mut access = self.by_equalities(keys, None);

@@ -46,8 +46,7 @@ pub fn of_lookup(plan: &Plan, keys: &[Id], known: &dyn Statistics) -> Option<f64
             let keys: Vec<Id> = places.iter().map(|&place| source[place]).collect();
             descend(|| of_lookup(input, &keys, known)).unwrap_or_else(|| of_all(input, known))
         };
-        let is_possible = !places.is_empty() && known.has_index_plans();
-        return is_possible.then(|| plan.inputs.iter().zip(sources).map(of_input).sum());
+        return (!places.is_empty()).then(|| plan.inputs.iter().zip(sources).map(of_input).sum());
     }
     let way = way(plan, keys, None, known).filter(|_| !keys.is_empty())?;
     let elsewhere = if matches!(way.targets, Targets::All) { known.cores().saturating_sub(1) } else { 0 };
@@ -56,8 +55,7 @@ pub fn of_lookup(plan: &Plan, keys: &[Id], known: &dyn Statistics) -> Option<f64
 
 /// The same for other conditions than equalities, in which the columns of other plans have one value each.
 pub fn of_search(plan: &Plan, conditions: &[&Expr], known: &dyn Statistics) -> Option<f64> {
-    let mut plan =
-        Some(plan.below_computes()).filter(|plan| plan.inputs.is_empty() && known.has_index_plans())?.clone();
+    let mut plan = Some(plan.below_computes()).filter(|plan| plan.inputs.is_empty())?.clone();
     let Plan { operator: Operator::Scan(scan), ids, .. } = &mut plan else { return None };
     for mut condition in conditions.iter().copied().cloned() {
         change(&mut condition, &mut |part| {

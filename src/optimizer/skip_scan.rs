@@ -31,7 +31,7 @@ pub(super) fn prefix(question: &Question<'_>, parts: &[KeyPart], candidates: &[C
         let tablets = (known.cores() * known.parallelism().tablets_per_core) as f64;
         let seeks = JUMP_SEEKS * tablets * values * (seeks + 1.0);
         let bounds = vec![Bound::Skip { columns, bounds }];
-        let pays = known.has_index_plans() && cost::SEEK * seeks < all * cost::ROW;
+        let pays = cost::SEEK * seeks < all * cost::ROW;
         return pays.then_some(Prefix { bounds, from, seeks, ..Prefix::default() });
     }
     None

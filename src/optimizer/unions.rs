@@ -41,7 +41,7 @@ const SCANS_MAX: usize = 16;
 /// The cheapest of a way and those that the alternatives of a conjunct give.
 pub(super) fn improved(question: &Question<'_>, mut best: Way) -> Way {
     let Question { table, filter, known, .. } = *question;
-    if !filter.iter().any(has_alternatives) || !known.has_index_plans() || known.prefers_keys(table) {
+    if !filter.iter().any(has_alternatives) || known.prefers_keys(table) {
         return best;
     }
     let open = (0..filter.len()).filter(|conjunct| !best.whole.contains(conjunct));

@@ -158,11 +158,6 @@ impl TextRules {
         }
     }
 
-    /// Whether only nodes with the feature `corrected_keys` know its order.
-    pub fn needs_corrected_keys(self) -> bool {
-        self.0 & VARIANT == WITHOUT_DEFAULTS
-    }
-
     /// Those of a locale of PostgreSQL's provider `builtin`.
     pub fn of_builtin(name: &str) -> Option<TextRules> {
         match name {

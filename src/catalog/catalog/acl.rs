@@ -62,7 +62,7 @@ impl Privileges {
     /// No privilege, and never stored. It marks a statement's need that comes with the needs of single columns.
     pub const BY_COLUMNS: Privileges = Privileges(1 << 15);
 
-    /// Analyze, vacuum, reindex, refresh and lock a table. Needs the feature `recent_sql`.
+    /// Analyze, vacuum, reindex, refresh and lock a table.
     pub const MAINTAIN: Privileges = Privileges(1 << 14);
 
     /// The privilege of a name, in any case.

@@ -62,12 +62,12 @@ pub fn release(catalog: &mut Catalog, keyspace: KeyspaceId) {
     rebase::remove_if_unused(catalog, vec![keyspace]);
 }
 
-/// Whether builds without `Feature::AutoPartitioning` refuse a catalog.
+/// Whether builds without the feature `auto_partitioning` refuse a catalog.
 pub fn is_marked(catalog: &Catalog) -> bool {
     catalog.has_auto_partitioning
 }
 
-/// Adds the row that makes such builds refuse it. The caller has checked that the feature is enabled.
+/// Adds the row that makes such builds refuse it.
 pub fn mark(catalog: &mut Catalog) {
     catalog.has_auto_partitioning = true;
 }

@@ -12,7 +12,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What CREATE COLLATION has made. Needs the feature `postgres_defaults`.
+/// What CREATE COLLATION has made.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UserCollation {
     pub oid: u32,
@@ -60,7 +60,7 @@ pub fn create(catalog: &mut Catalog, schema: SchemaId, name: &str, locale: Local
     Ok(oid)
 }
 
-/// A key column of an index whose entries are in the order of a locale. Needs the feature `postgres_defaults`.
+/// A key column of an index whose entries are in the order of a locale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CollatedKey {
     /// As in [`IndexColumn`](super::IndexColumn).

@@ -37,7 +37,7 @@ pub struct CheckConstraint {
     pub columns: Vec<ColumnId>,
     /// False after `NOT VALID`: older rows may violate it.
     pub validated: bool,
-    /// It was declared as `NOT NULL column`. Needs the feature `recent_sql`.
+    /// It was declared as `NOT NULL column`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_not_null: bool,
 }

@@ -118,7 +118,7 @@ pub struct Locale {
     pub rules: TextRules,
 }
 
-/// The row of a catalog that has needed `Feature::PostgresDefaults`. Builds without it refuse the row, and so the catalog.
+/// The row of a catalog that has needed the feature `postgres_defaults`. Builds without it refuse the row, and so the catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DefaultsRow {
     /// What `--defaults` has said, or what a node has assumed without it.
@@ -199,7 +199,7 @@ pub fn choose(catalog: &mut Catalog, preset: Preset, choice: Choice) {
     catalog.has_auto_partitioning |= preset == Preset::Scalable;
 }
 
-/// Whether builds without `Feature::PostgresDefaults` refuse a catalog.
+/// Whether builds without the feature `postgres_defaults` refuse a catalog.
 pub fn is_marked(catalog: &Catalog) -> bool {
     catalog.defaults_row.is_some()
 }
@@ -221,15 +221,7 @@ pub fn needs_mark(catalog: &Catalog, base: &Catalog) -> bool {
         })
 }
 
-/// Whether a catalog has got a locale since `base` that needs `Feature::CorrectedKeys`.
-pub fn needs_corrected_keys(catalog: &Catalog, base: &Catalog) -> bool {
-    let mut databases = base.databases.changes(&catalog.databases).filter_map(|(_, _, new)| new);
-    let mut entries = base.objects.entries.changes(&catalog.objects.entries).filter_map(|(_, _, new)| new);
-    databases.any(|it| it.locale.as_ref().is_some_and(|locale| locale.rules.needs_corrected_keys()))
-        || entries.any(|entry| matches!(entry, Entry::Collation(it) if it.locale.rules.needs_corrected_keys()))
-}
-
-/// Adds the row that makes such builds refuse it. The caller has checked that the feature is enabled.
+/// Adds the row that makes such builds refuse it.
 pub fn mark(catalog: &mut Catalog) {
     catalog.defaults_row.get_or_insert_default();
 }

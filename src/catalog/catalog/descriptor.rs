@@ -31,13 +31,12 @@ pub struct Database {
     /// The built-in functions whose privileges were changed here. A key is a name, a space and the argument types.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secured_functions: BTreeMap<String, SecuredFunction>,
-    /// This field and the next need the feature `postgres_defaults`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub defaults: Defaults,
     /// `None` is `C`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locale: Option<Locale>,
-    /// `DEFAULTS scalable`: new tables have `partitioning = 'auto'`. Needs the feature `auto_partitioning`.
+    /// `DEFAULTS scalable`: new tables have `partitioning = 'auto'`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_scalable: bool,
 }
@@ -118,19 +117,17 @@ pub struct Table {
     /// PostgreSQL's storage parameters, each as `name=value`. Only the catalog shows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parameters: Vec<String>,
-    /// Present in the hidden table that takes the rows of one whose replication changes. Needs the feature `replication_changes`.
+    /// Present in the hidden table that takes the rows of one whose replication changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<Box<ReplicationChange>>,
-    /// It has `partitioning = 'auto'` (`auto.rs`). Needs the feature `auto_partitioning`.
+    /// It has `partitioning = 'auto'` (`auto.rs`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_auto: bool,
-    /// Anything but the default needs the feature `change_streams`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replica_identity: ReplicaIdentity,
-    /// Needs the feature `row_expiry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiry: Option<Box<Expiry>>,
-    /// Counts TRUNCATEs, which change streams must tell from rewrites. Needs the feature `change_streams`.
+    /// Counts TRUNCATEs, which change streams must tell from rewrites.
     #[serde(default, skip_serializing_if = "is_default")]
     pub truncations: u32,
 }
@@ -394,14 +391,14 @@ pub struct Column {
     /// The expression of GENERATED ALWAYS AS (…) STORED.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generated: Option<StoredSql>,
-    /// `generated` was declared VIRTUAL. Its values are stored all the same. Needs the feature `recent_sql`.
+    /// `generated` was declared VIRTUAL. Its values are stored all the same.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_virtual: bool,
     /// A change of its type has converted the values of `generated` instead of computing them again, so they may differ from the
-    /// expression. Needs the feature `corrected_keys`.
+    /// expression.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_converted: bool,
-    /// Those of ALTER COLUMN … SET (…), each as `name=value`. Needs the feature `recent_sql`.
+    /// Those of ALTER COLUMN … SET (…), each as `name=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
     /// The oid of the declared domain; `data_type` is then its base type.

@@ -1,4 +1,4 @@
-//! The options `ttl`, `ttl_column` and `ttl_paused` of a table. They need the feature `row_expiry`.
+//! The options `ttl`, `ttl_column` and `ttl_paused` of a table.
 
 use super::{Catalog, Table};
 use crate::base::{

@@ -4,7 +4,7 @@
 //! committed yet. So the ids are divided into fixed *slots*, each with counters of its own. One transaction at a time draws from a
 //! slot. An id is *issued* once a committed counter has passed it; an issued id without an object will never have one.
 //!
-//! Slot 0 has the counters of formats 1 and 2. The others are used only while schema changes overlap (`Feature::ObjectLocks`).
+//! Slot 0 has the counters of formats 1 and 2. The others are used only while schema changes overlap.
 
 use crate::{
     base::{ids::StorageId, modes::is_default, sqlstate::SqlState},

@@ -33,7 +33,6 @@ pub struct Index {
     /// Whether it was made by a UNIQUE constraint.
     pub constraint: bool,
     /// Present if that constraint is an EXCLUDE with `=`, which is a unique index whatever method it names.
-    /// Needs the feature `recent_sql`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclusion: Option<ExclusionMethod>,
     /// It was created `USING HASH`, which makes it global.
@@ -71,20 +70,20 @@ pub struct Index {
     /// `placement`, and PostgreSQL's storage parameters, which only the catalog shows. Each is `name=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parameters: Vec<String>,
-    /// The rules under which its stored SQL has computed the entries. Needs the feature `bound_definitions`.
+    /// The rules under which its stored SQL has computed the entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone_rules: Option<Box<ZoneRules>>,
     /// The key columns that are not in the order of their bytes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub collated: Vec<super::collation::CollatedKey>,
     /// If it is the copy that an automatic rebuild fills, the oid of the index that will get its entries. No user has made such a
-    /// copy, so it is no part of the schema that users see. Needs the feature `corrected_keys`.
+    /// copy, so it is no part of the schema that users see.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<u32>,
-    /// The range keyspace of its entries, if they are not in the table's. Needs the feature `index_keyspaces`.
+    /// The range keyspace of its entries, if they are not in the table's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keyspace: Option<KeyspaceId>,
-    /// Why the cluster makes, or has made, it global. Needs the feature `auto_partitioning`.
+    /// Why the cluster makes, or has made, it global.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversion: Option<Box<super::index_conversion::Conversion>>,
 }
@@ -132,7 +131,7 @@ pub struct ZoneRules {
     /// The routines that the build may have called, directly or not. Its transaction locks them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routines: Vec<u32>,
-    /// The [`KEY_REVISION`] that all nodes had when it was built. Needs the feature `corrected_keys`.
+    /// The [`KEY_REVISION`] that all nodes had when it was built.
     #[serde(default, skip_serializing_if = "is_default")]
     pub revision: u16,
 }
@@ -159,11 +158,11 @@ pub enum IndexMethod {
     Btree,
     /// Stored as a B-tree, which serves the same conditions.
     Brin,
-    /// A GIN index that was recorded without the feature `inverted_indexes`. It has no entries, nor have the next two methods.
+    /// A GIN index as a statement declares it, or as an old release has recorded it. It has no entries, nor have the next two methods.
     Gin,
     Gist,
     Spgist,
-    /// A GIN index with entries. Needs that feature.
+    /// A GIN index with entries.
     Inverted,
 }
 
@@ -209,7 +208,7 @@ pub enum IndexState {
     /// Neither maintained nor read, until REINDEX.
     Invalid,
     /// A function that it calls has changed since it was built. Queries do not read it until REINDEX, and writes compute its
-    /// expressions only if it enforces a constraint. Needs the feature `object_locks`.
+    /// expressions only if it enforces a constraint.
     Stale,
     /// A GIN index that was recorded without entries is getting them. Writes maintain it and queries do not read it, as while
     /// `Building`, but the catalog and dumps show a valid index.

@@ -76,7 +76,7 @@ pub fn leading_index(table: &Table, keyspace: KeyspaceId) -> IndexId {
     table.indexes_in(keyspace).next().unwrap_or(IndexId::PRIMARY)
 }
 
-/// Whether any index has its own keyspace. Builds without `Feature::IndexKeyspaces` refuse such a catalog.
+/// Whether any index has its own keyspace. Builds without the feature `index_keyspaces` refuse such a catalog.
 #[inline]
 pub fn is_marked(catalog: &Catalog) -> bool {
     catalog.index_keyspaces.iter().next().is_some()

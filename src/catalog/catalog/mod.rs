@@ -148,7 +148,7 @@ pub struct Catalog {
     /// Owners and grants, by the oid of their object.
     security: Map<u32, Arc<Security>>,
     objects: objects::Objects,
-    /// Whether it has ever had something that only builds with `Feature::ApplicationSql` understand.
+    /// Whether it has ever had something that only builds with the feature `application_sql` understand.
     has_application_sql: bool,
     has_auto_partitioning: bool,
     defaults_row: Option<defaults::DefaultsRow>,
@@ -524,7 +524,7 @@ impl Catalog {
         base.tables.changes(&self.tables).map(|(id, ..)| id).collect()
     }
 
-    /// Whether builds without `Feature::ApplicationSql` refuse it.
+    /// Whether builds without the feature `application_sql` refuse it.
     pub fn has_application_sql(&self) -> bool {
         self.has_application_sql
     }
@@ -544,7 +544,7 @@ impl Catalog {
             || self.tables_changed_since(base).into_iter().filter_map(|id| self.table(id)).any(is_new)
     }
 
-    /// Adds the row that makes such builds refuse it. The caller has checked that the feature is enabled.
+    /// Adds the row that makes such builds refuse it.
     pub fn mark_application_sql(&mut self) {
         self.has_application_sql = true;
     }

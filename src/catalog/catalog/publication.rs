@@ -1,7 +1,6 @@
 //! Publications and replica identities: which changes a stream sends, and how it names a changed row.
 //!
 //! A publication lies in no schema. It lists its tables itself, so publishing changes no table's version and waits for no writer.
-//! All of this needs the feature `change_streams`.
 
 use super::{
     Catalog, Column, ReplicationMode, StoredSql, Table, TableKind, TriggerEvent, objects::Entry, salting::NO_SCHEMA,
@@ -220,7 +219,7 @@ pub(super) fn remove_all(catalog: &mut Catalog, database: DatabaseId) {
     }
 }
 
-/// Whether a catalog has anything that needs the feature `change_streams`.
+/// Whether a catalog has anything that builds without the feature `change_streams` would misread.
 pub fn is_used(catalog: &Catalog) -> bool {
     !catalog.objects.identified.is_empty() || !catalog.roles.replicating.is_empty() || catalog.objects.has_publications
 }

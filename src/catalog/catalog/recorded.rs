@@ -1,5 +1,4 @@
 //! The parts of a table that no write checks and no query reads. They are only shown, dumped and dropped.
-//! All need the feature `recent_sql`.
 
 use super::{Catalog, CheckConstraint, Column, ForeignKey, Membership, Privileges, StoredSql, Table};
 use crate::base::ids::{ColumnId, RoleId, SchemaId, TableId};

@@ -27,7 +27,7 @@ pub struct ReplicationChange {
     /// Set when the job has given up. The replacement then has no rows, and stays until the table's next change of replication.
     pub refusal: Option<Refusal>,
     pub checkpoint: Option<Checkpoint>,
-    /// The statement has declared a partitioning, so the table's bounds do not carry over. Needs the feature `auto_partitioning`.
+    /// The statement has declared a partitioning, so the table's bounds do not carry over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repartitions: bool,
 }

@@ -60,10 +60,10 @@ pub struct Role {
     pub can_create_roles: bool,
     pub can_create_databases: bool,
     pub can_log_in: bool,
-    /// BYPASSRLS. Needs the feature `row_security`.
+    /// BYPASSRLS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bypasses_row_security: bool,
-    /// REPLICATION. Needs the feature `change_streams`.
+    /// REPLICATION.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_replicate: bool,
     /// Sessions on one node.
@@ -104,10 +104,10 @@ pub struct Membership {
     pub grantor: RoleId,
     /// WITH ADMIN OPTION: the member may add and remove others.
     pub is_admin: bool,
-    /// WITH INHERIT, which overrides the member's attribute. Needs the feature `recent_sql`.
+    /// WITH INHERIT, which overrides the member's attribute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherits: Option<bool>,
-    /// WITH SET FALSE. Needs the feature `recent_sql`.
+    /// WITH SET FALSE.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forbids_set: bool,
 }

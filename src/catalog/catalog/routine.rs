@@ -31,7 +31,7 @@ pub struct Routine {
     pub settings: Vec<(String, String)>,
     /// Oids of the objects that a SQL-standard body names.
     pub uses: Vec<u32>,
-    /// What the names of a SQL-standard body meant when it was stored. Needs the feature `bound_definitions`.
+    /// What the names of a SQL-standard body meant when it was stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meanings: Option<Meanings>,
 }
@@ -68,7 +68,7 @@ pub struct RoutineParameter {
     pub name: Option<String>,
     pub mode: ParameterMode,
     pub declared: DeclaredType,
-    /// Without the feature `bound_definitions` it has no meanings, and is encoded as a string.
+    /// Old releases have stored it without meanings, as a string.
     pub default: Option<StoredSql>,
 }
 

@@ -4,7 +4,7 @@ use super::StoredSql;
 use crate::base::ids::RoleId;
 use serde::{Deserialize, Serialize};
 
-/// The part of a table's descriptor that restricts its rows. Anything but the default needs the feature `row_security`.
+/// The part of a table's descriptor that restricts its rows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RowSecurity {
     pub is_enabled: bool,

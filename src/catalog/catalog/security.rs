@@ -75,7 +75,7 @@ pub struct Security {
     pub owner: RoleId,
     /// `None` until something is granted or revoked.
     pub acl: Option<Acl>,
-    /// The columns that have grants. Needs the feature `row_security`.
+    /// The columns that have grants.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub columns: BTreeMap<ColumnId, Acl>,
 }

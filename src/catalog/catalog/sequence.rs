@@ -35,7 +35,7 @@ pub struct SequenceOptions {
     /// The least number of values that a node reserves at once.
     pub cache: i64,
     pub cycle: bool,
-    /// All nodes draw from the newest block, so that values follow each other across nodes. Needs the feature `postgres_defaults`.
+    /// All nodes draw from the newest block, so that values follow each other across nodes.
     #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub is_ordered: bool,
 }

@@ -48,8 +48,7 @@ pub struct Counter {
     pub epoch: u64,
     /// The nodes that have reserved a block in this epoch.
     pub holders: Vec<NodeId>,
-    /// The last block of each node that has not released it, the newest last. This field and the next ones are stored only with
-    /// the feature `integrity_checks`.
+    /// The last block of each node that has not released it, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocks: Vec<Held>,
     /// Ranges of values, both ends included, that no new block may have.
@@ -105,7 +104,7 @@ impl Counter {
     }
 
     /// Records which values a node has just reserved.
-    pub fn record(&mut self, node: NodeId, generation: u64, block: &mut Block) {
+    pub fn record(&mut self, node: NodeId, generation: u64, block: &Block) {
         self.blocks.retain(|held| held.node != node);
         self.blocks.push(Held {
             node,
@@ -114,7 +113,6 @@ impl Counter {
             first: block.value.last_value,
             last: block.last(),
         });
-        block.is_recorded = true;
     }
 
     /// The block that was reserved last, unless `setval` or ALTER SEQUENCE has come since.
@@ -171,8 +169,6 @@ pub struct Block {
     pub checked_at: Duration,
     /// When that was last tried in vain for a multi-leader table.
     pub unreachable_at: Option<Duration>,
-    /// It is in [`Counter::blocks`], so no other node gets its values even after its lease.
-    pub is_recorded: bool,
 }
 
 /// What a block must be to give a value.
@@ -182,7 +178,7 @@ pub enum Validity {
     Any,
     /// Within its lease at this time.
     Leased(Duration),
-    /// Or its node has recently failed to renew the lease.
+    /// Or its node has recently failed to renew the lease. The block is in [`Counter::blocks`], so no other node gets its values.
     LeasedOrCutOff(Duration),
 }
 
@@ -204,9 +200,7 @@ impl Block {
         match validity {
             Validity::Any => true,
             Validity::Leased(now) => now < self.checked_at + LEASE,
-            Validity::LeasedOrCutOff(now) => {
-                now < self.checked_at.max(self.unreachable_at.filter(|_| self.is_recorded).unwrap_or_default()) + LEASE
-            }
+            Validity::LeasedOrCutOff(now) => now < self.checked_at.max(self.unreachable_at.unwrap_or_default()) + LEASE,
         }
     }
 
@@ -229,8 +223,7 @@ impl Block {
         (counter.value, counter.version) = (SequenceValue { last_value: last, is_called: true }, counter.version + 1);
         let (value, left) = (SequenceValue { last_value: first, is_called: true }, steps(last) as i64);
         let (size, version, epoch, reserved_at, checked_at) = (left + 1, counter.version, counter.epoch, now, now);
-        let (unreachable_at, is_recorded) = (None, false);
-        Some(Block { options, value, left, size, version, epoch, reserved_at, checked_at, unreachable_at, is_recorded })
+        Some(Block { options, value, left, size, version, epoch, reserved_at, checked_at, unreachable_at: None })
     }
 }
 

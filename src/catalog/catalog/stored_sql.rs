@@ -29,14 +29,14 @@ pub struct Meanings {
     pub row: Vec<(ColumnId, String)>,
     pub relations: Vec<NamedObject>,
     pub types: Vec<NamedObject>,
-    /// Those of users. Needs the feature `postgres_defaults`.
+    /// Those of users.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub collations: Vec<NamedObject>,
     /// One entry for each overload that is called.
     pub routines: Vec<NamedObject>,
     /// All columns that each relation in a FROM clause and each row type had, by its OID. `*` and NATURAL mean these.
     pub columns: Vec<(u32, Vec<(ColumnId, String)>)>,
-    /// The relations whose whole rows it reads with the columns that they have now. Needs the feature `bound_definitions`.
+    /// The relations whose whole rows it reads with the columns that they have now.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub whole_rows: Vec<u32>,
     pub literals: Vec<StoredLiteral>,
@@ -45,7 +45,7 @@ pub struct Meanings {
     /// The name that qualifies the parameters in the body of a routine, if the routine was renamed since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routine_name: Option<String>,
-    /// The record of a view or expression is known to have all fields and labels. Needs the feature `bound_definitions`.
+    /// The record of a view or expression is known to have all fields and labels.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_complete: bool,
     /// Functions such as `strpos` ignore the case of its `citext` arguments. Needs the feature `corrected_results`.

@@ -1,4 +1,4 @@
-//! The text search configurations and dictionaries that users create. They need the feature `text_search`.
+//! The text search configurations and dictionaries that users create.
 
 use super::{Catalog, Dependency, Extension, FIRST_USER_OID, TypeDefinition};
 use crate::base::{

@@ -1,7 +1,7 @@
 //! Roles, owners and grants, and the audit record of every DDL statement.
 
 use crate::{
-    base::{boxed::boxed, features::Feature, sqlstate::SqlState},
+    base::{boxed::boxed, sqlstate::SqlState},
     catalog::{ADMINISTRATOR_NAME, Catalog, Object, Privileges, Verifier},
     coordinator::{execution::Execution, state::access::audit::AuditKind},
     error::{Error, Result},
@@ -15,9 +15,6 @@ use crate::{
 const PENDING_EVENTS_MAX: usize = 1000;
 
 pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStatement) -> Result<()> {
-    if statement.needs_recent_sql() {
-        execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
-    }
     let (connection, mut salt) = (&mut *execution.connection, [0; Verifier::SALT_BYTES]);
     connection.core.shard.env().fill_random(&mut salt);
     let (catalog, shared) = (connection.catalog(), &*connection);
@@ -34,8 +31,6 @@ pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStat
     for (table, index) in stale {
         boxed(super::index::rebuild_for_function(execution, table, index)).await?;
     }
-    // Before the notices, which announce the change.
-    check_readable_by_all_nodes(execution)?;
     let connection = &mut *execution.connection;
     applied.notices.into_iter().for_each(|notice| connection.notice(notice));
     applied.warnings.into_iter().for_each(|warning| connection.warning(warning));
@@ -63,22 +58,6 @@ pub fn check_type_usage(execution: &Execution<'_>, before: &Catalog) -> Result<(
         .types_used_since(followed.as_ref().unwrap_or(before))
         .into_iter()
         .try_for_each(|oid| catalog.require(role, Object::Type(oid), Privileges::USAGE))
-}
-
-/// Fails if the transaction would give the catalog roles or privileges that a node of the cluster cannot read.
-pub fn check_readable_by_all_nodes(execution: &Execution<'_>) -> Result<()> {
-    let Some(change) = execution.connection.catalog_change() else { return Ok(()) };
-    let router = execution.connection.core.shard.router();
-    if change.current.uses_roles() && !change.base.uses_roles() {
-        router.require_feature(Feature::Roles)?;
-    }
-    if change.current.has_secured_functions() && !change.base.has_secured_functions() {
-        router.require_feature(Feature::ObjectLocks)?;
-    }
-    if !router.is_enabled(Feature::RowSecurity) && change.current.needs_row_security() {
-        router.require_feature(Feature::RowSecurity)?;
-    }
-    Ok(())
 }
 
 /// Has the statement written to the audit log when its transaction commits.

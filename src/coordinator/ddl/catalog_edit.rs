@@ -2,7 +2,7 @@
 
 use super::conflicts::Nesting;
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::TableId, types::DataType, value::Value},
+    base::{boxed::boxed, ids::TableId, types::DataType, value::Value},
     catalog::{Catalog, Table},
     coordinator::{
         dml::check_no_pending_events,
@@ -12,11 +12,7 @@ use crate::{
         },
     },
     error::{Error, Result},
-    sql::{
-        edit::{CatalogEdit, Editor, Effects},
-        expr::functions::full_text::DEFAULT_CONFIGURATION,
-        settings::{FOR_TOOLS, needs_upgraded_nodes},
-    },
+    sql::edit::{CatalogEdit, Editor, Effects},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -73,15 +69,6 @@ async fn edit_and_fill(
             }
         }
         outcome?;
-        if after.roles().settings().any(|setting| needs_upgraded_nodes(&setting.name)) {
-            execution.connection.core.shard.router().require_feature(Feature::IntegrityChecks)?;
-        }
-        if stores_recent_setting(&after) {
-            execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
-        }
-        if sets_default_configuration(&after) {
-            execution.connection.core.shard.router().require_feature(Feature::TextSearch)?;
-        }
         effects.outside_block.map_or(Ok(()), |name| super::concurrent::check_alone(execution, name))?;
         if let Some(database) = effects.ends_sessions_of {
             boxed(super::schema::end_sessions(execution, database)).await?;
@@ -121,20 +108,6 @@ async fn edit_and_fill(
         return finish(execution, effects, parameters).await;
     }
     Err(catalog_keeps_changing())
-}
-
-/// Whether a role or a database has a setting that a node without the feature `recent_sql` refuses. Functions do not count: such a
-/// node stores any value for them, so one may be in the catalog already, and would then fail every edit.
-fn stores_recent_setting(catalog: &Catalog) -> bool {
-    let is_asynchronous = |name: &str, value: &str| name == "synchronous_commit" && value == "off";
-    let is_for_tools = |name: &str| FOR_TOOLS.iter().any(|it| it.name == name);
-    catalog.roles().settings().any(|it| is_for_tools(&it.name) || is_asynchronous(&it.name, &it.value))
-}
-
-/// Whether a role, a database or a function sets `default_text_search_config`.
-fn sets_default_configuration(catalog: &Catalog) -> bool {
-    catalog.roles().settings().any(|setting| setting.name == DEFAULT_CONFIGURATION)
-        || catalog.routines().any(|it| it.settings.iter().any(|(name, _)| name == DEFAULT_CONFIGURATION))
 }
 
 /// Whether an edit concerns temporary objects alone, or has skipped its work, as DROP TABLE IF EXISTS before CREATE TEMP TABLE does.

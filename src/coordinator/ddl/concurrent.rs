@@ -16,6 +16,7 @@
 
 use super::{
     backfill::{backfill, is_transient},
+    check_and_mark,
     edit::{
         change_parameters, change_table, current_table, free_name, has_other_writers, is_name_taken, next_oid,
         replace_table,
@@ -24,10 +25,9 @@ use super::{
     index_placement::{Alteration, KeyspaceChange},
     lock::{lock_in, lock_yielding},
     paused_lock::lock_paused,
-    require_application_sql,
 };
 use crate::{
-    base::{features::Feature, ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
+    base::{ids::TableId, lock_mode::LockMode, sqlstate::SqlState},
     catalog::{Index, IndexMethod, IndexPlacement, IndexState, Table, TableKind},
     coordinator::{
         execution::Execution,
@@ -69,11 +69,10 @@ pub fn has_changes(execution: &Execution<'_>) -> bool {
 pub fn is_possible(execution: &Execution<'_>, table: &Table, index: &Index) -> bool {
     let connection = &*execution.connection;
     !has_changes(execution)
-        && stored_method(execution, index.method).has_entries()
+        && stored_method(index.method).has_entries()
         && !index.deferral.is_deferrable()
         && table.kind != TableKind::Temporary
         && !has_other_writers(&connection.catalog(), table)
-        && connection.core.shard.router().require_feature(Feature::ApplicationSql).is_ok()
 }
 
 /// What a table is locked for.
@@ -113,7 +112,6 @@ pub async fn create(execution: &mut Execution<'_>, id: TableId, index: Index, bo
 /// Whether the cluster itself runs the statement (`index_rebuilds`).
 pub fn is_automatic(execution: &Execution<'_>) -> bool {
     execution.connection.settings.get("application_name").is_some_and(|name| name == REBUILDER)
-        && execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys)
 }
 
 /// The index that gets the entries of a copy.
@@ -197,7 +195,7 @@ async fn build(
 ) -> Result<()> {
     let (before, name) = (execution.connection.catalog(), index.name.clone());
     let oid = declare_index(execution, id, Index { state: IndexState::Building, ..index })?;
-    require_application_sql(execution, &before)?;
+    check_and_mark(execution, &before)?;
     super::temporary::check_no_permanent_users(execution)?;
     let table = current_table(execution, id)?;
     if let Some(keyspace) = table.indexes[place_of(&table, oid)?].keyspace {

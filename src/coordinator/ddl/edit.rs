@@ -3,7 +3,6 @@
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{StorageId, TableId},
         limits::IDENTIFIER_BYTES_MAX,
         sqlstate::SqlState,
@@ -40,15 +39,7 @@ pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Resul
 pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<Arc<Table>> {
     check_writers_cope(&execution.connection.catalog(), &table)?;
     super::expiry::check(&table)?;
-    if table.needs_recent_sql() {
-        execution.connection.core.shard.router().require_feature(Feature::RecentSql)?;
-    }
-    if table.needs_multi_leader_checks() {
-        execution.connection.core.shard.router().require_feature(Feature::MultiLeaderChecks)?;
-    }
-    if execution.connection.core.shard.router().is_enabled(Feature::BoundDefinitions) {
-        record_zone_rules(execution, &mut table);
-    }
+    record_zone_rules(execution, &mut table);
     record_collated_keys(execution, &mut table);
     super::index_placement::place_new_entries(execution, &mut table)?;
     table.version += 1;
@@ -61,7 +52,7 @@ pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<
 fn record_zone_rules(execution: &Execution<'_>, table: &mut Table) {
     let (catalog, settings) = (execution.connection.catalog(), &execution.connection.settings);
     let old = catalog.table(table.id).filter(|old| old.storage == table.storage);
-    // Until then, older nodes add entries too.
+    // During a rolling upgrade, nodes with older functions add entries too.
     let revision = common_revision(|feature| execution.connection.core.shard.router().is_enabled(feature));
     for place in 0..table.indexes.len() {
         let index = &mut table.indexes[place];
@@ -81,14 +72,12 @@ fn record_zone_rules(execution: &Execution<'_>, table: &mut Table) {
 /// New entries follow the collations of their keys, and older ones keep their order.
 fn record_collated_keys(execution: &Execution<'_>, table: &mut Table) {
     let catalog = execution.connection.catalog();
-    let is_enabled = execution.connection.core.shard.router().is_enabled(Feature::PostgresDefaults);
     let old = catalog.table(table.id).filter(|old| old.storage == table.storage);
     for place in 0..table.indexes.len() {
         let index = &table.indexes[place];
         table.indexes[place].collated = match old.and_then(|old| old.index(index.id)) {
             Some(filled) => filled.collated.clone(),
-            None if is_enabled => crate::catalog::collation::keys_of(&catalog, table, index),
-            None => Vec::new(),
+            None => crate::catalog::collation::keys_of(&catalog, table, index),
         };
     }
 }

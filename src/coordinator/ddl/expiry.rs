@@ -3,7 +3,6 @@
 use super::edit::{annotate_table, change_parameters, position_of};
 use crate::{
     base::{
-        features::Feature,
         sqlstate::SqlState,
         text,
         types::{DataType, TypeKind},
@@ -54,7 +53,6 @@ pub fn apply(execution: &Execution<'_>, table: &mut Table, set: &[String], reset
     table.expiry = match own {
         [None, None, None] => None,
         [Some(ttl), Some(column), paused] => {
-            execution.connection.core.shard.router().require_feature(Feature::RowExpiry)?;
             if set.iter().any(|it| it.split('=').next() == Some(TTL)) {
                 check_ttl(execution.connection, &ttl)?;
             }

@@ -13,7 +13,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{ColumnId, IndexId, TableId},
         sqlstate::SqlState,
     },
@@ -51,7 +50,7 @@ pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex, s
         let message = format!("table \"{}\" has {TABLE_INDEXES_MAX} indexes already", table.name);
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    let method = stored_method(execution, create.index.method);
+    let method = stored_method(create.index.method);
     // Each replica of a multi-leader table derives its indexes from its own rows, so they are all local.
     let index = Index { name, method, hash: create.index.hash && !table.is_multi(), ..create.index.clone() };
     note_if_made_local(execution, &table, &create.index, &index);
@@ -65,10 +64,9 @@ pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex, s
     add_index(execution, table.id, index, Rows::Some).await.map(drop)
 }
 
-/// The method with which an index is built now. A GIN index gets entries only if all nodes keep them.
-pub fn stored_method(execution: &Execution<'_>, method: IndexMethod) -> IndexMethod {
-    let has_entries = execution.connection.core.shard.router().is_enabled(Feature::InvertedIndexes);
-    if method == IndexMethod::Gin && has_entries { IndexMethod::Inverted } else { method }
+/// The method with which an index is built now. Every new GIN index gets entries.
+pub fn stored_method(method: IndexMethod) -> IndexMethod {
+    if method == IndexMethod::Gin { IndexMethod::Inverted } else { method }
 }
 
 /// The notice for an index that no query will read.
@@ -76,8 +74,7 @@ fn uselessness(table: &Table, index: &Index) -> Option<Error> {
     let hint = match index.method {
         IndexMethod::Btree | IndexMethod::Brin => return None,
         IndexMethod::Inverted if inverted::Key::all(table, index).next().is_some() => return None,
-        IndexMethod::Inverted => "Index an expression that is not of a composite type.",
-        IndexMethod::Gin => "It is filled in the background once the cluster has the feature inverted_indexes.",
+        IndexMethod::Gin | IndexMethod::Inverted => "Index an expression that is not of a composite type.",
         IndexMethod::Gist | IndexMethod::Spgist => "Use gin for trigrams and text search, and btree for comparisons.",
     };
     let message = format!("{} index \"{}\" is recorded, but has no entries", index.method.name(), index.name);
@@ -104,7 +101,7 @@ pub fn declare_index(execution: &mut Execution<'_>, id: TableId, index: Index) -
         index.columns.iter().for_each(|part| prepare_key_column(&mut table, part.column));
     }
     let (number, oid) = (next_number(&mut table)?, next_oid(execution, &table)?);
-    table.indexes.push(Index { id: number, oid, method: stored_method(execution, index.method), ..index });
+    table.indexes.push(Index { id: number, oid, method: stored_method(index.method), ..index });
     replace_table(execution, table).map(|_| oid)
 }
 
@@ -175,7 +172,7 @@ pub async fn rebuild_changed(
     let index = &mut table.indexes[place];
     let old = std::mem::replace(&mut index.id, number);
     (index.state, index.completed) = (IndexState::Valid, Some(completed));
-    index.method = stored_method(execution, index.method);
+    index.method = stored_method(index.method);
     replace_table(execution, table)?;
     repoint_foreign_keys(execution, id, old, number).await?;
     fill_index(execution, id, oid).await
@@ -247,7 +244,7 @@ fn mark_stale(execution: &mut Execution<'_>, table: &Table, oid: u32, reason: &s
     let place = place_of(table, oid)?;
     let index = &table.indexes[place];
     let mut hint = "If the keys of the index have changed, the owner of the table must run REINDEX.";
-    if index.state.is_built() && execution.connection.core.shard.router().is_enabled(Feature::ObjectLocks) {
+    if index.state.is_built() {
         change_table(execution, table.id, |table| table.indexes[place].state = IndexState::Stale)?;
         hint = "Queries do not read the index until the owner of the table runs REINDEX.";
     }

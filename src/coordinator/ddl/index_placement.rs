@@ -13,7 +13,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{KeyspaceId, TableId},
         sqlstate::SqlState,
     },
@@ -57,14 +56,11 @@ impl Alteration<'_> {
 
 /// Whether an index is to have its own keyspace. `by_default` counts if it declares nothing. Fails if what it declares is impossible.
 pub fn wants_keyspace(execution: &Execution<'_>, table: &Table, index: &Index, by_default: bool) -> Result<bool> {
-    let router = execution.connection.core.shard.router();
     let obstacle = index_keyspace::obstacle(&execution.connection.catalog(), table);
     let is_by_value = index.unique || index.hash;
     let Some(placement) = index.declared_placement() else {
-        let is_usual = table.is_auto && is_by_value && router.is_enabled(Feature::IndexKeyspaces);
-        return Ok(obstacle.is_none() && (by_default || is_usual));
+        return Ok(obstacle.is_none() && (by_default || table.is_auto && is_by_value));
     };
-    router.require_feature(Feature::IndexKeyspaces)?;
     match (placement, obstacle) {
         (IndexPlacement::Local, _) if is_by_value => {
             let message =

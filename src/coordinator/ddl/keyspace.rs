@@ -3,7 +3,6 @@
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{KeyspaceId, TabletId},
     },
     catalog::{
@@ -34,7 +33,7 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
         execution.connection.catalog().namespace_schema() == Some(table.schema) && table.namespace_type().is_some();
     let mut placement = placement.clone();
     if placement.partitioning == Partitioning::Auto {
-        require_auto_partitioning(execution)?;
+        auto::mark(execution.connection.catalog_mut()?);
         if !auto::has_range_key(table) {
             placement.partitioning = Partitioning::Hash { partitions: None };
         }
@@ -66,13 +65,6 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
     let id = keyspace.id;
     catalog.put_keyspace(keyspace);
     Ok(id)
-}
-
-/// Fails unless all nodes have the feature `auto_partitioning`, and makes older builds refuse the catalog.
-pub fn require_auto_partitioning(execution: &mut Execution<'_>) -> Result<()> {
-    execution.connection.core.shard.router().require_feature(Feature::AutoPartitioning)?;
-    auto::mark(execution.connection.catalog_mut()?);
-    Ok(())
 }
 
 /// The keyspace for the rewritten rows of a table that was `old`. An `auto` table leaves its bounds behind if its keys change.

@@ -1,7 +1,7 @@
 //! The table option `leader_zone`, checked against the table's other options and the cluster.
 
 use crate::{
-    base::{features::Feature, sqlstate::SqlState, zone::Zone},
+    base::{sqlstate::SqlState, zone::Zone},
     catalog::{Replication, ReplicationMode},
     cluster::zones,
     coordinator::state::connection::Connection,
@@ -27,7 +27,6 @@ pub fn check(connection: &mut Connection, replication: &Replication, is_ring: bo
         return Err(inapplicable("partitioning = 'ring'", "Every node leads its own arcs."));
     }
     let topology = connection.core.shard.control().topology();
-    topology.require(Feature::PlacementRules)?;
     let known = zones::staying(&topology);
     if known.contains(&zone) || old == Some(zone) {
         return Ok(());

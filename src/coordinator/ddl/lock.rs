@@ -4,7 +4,6 @@ use super::early_sample;
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::TableId,
         lock_mode::{LockMode, LockWait},
     },
@@ -57,10 +56,8 @@ fn mode_of(action: &AlterTable) -> LockMode {
     }
 }
 
-/// Locks a table in a mode, or in the strongest one while some node lacks the feature `object_locks`.
+/// Locks a table in a mode, and waits for it.
 pub async fn lock_in(execution: &mut Execution<'_>, table: TableId, mode: LockMode) -> Result<()> {
-    let has_modes = execution.connection.core.shard.router().is_enabled(Feature::ObjectLocks);
-    let mode = if has_modes { mode } else { LockMode::AccessExclusive };
     boxed(execution.connection.lock_table_in(table, mode, LockWait::Wait)).await
 }
 
@@ -68,9 +65,6 @@ pub async fn lock_in(execution: &mut Execution<'_>, table: TableId, mode: LockMo
 pub async fn lock_yielding(execution: &mut Execution<'_>, table: TableId, spares_key_share: bool) -> Result<()> {
     lock_in(execution, table, LockMode::ShareUpdateExclusive).await?;
     let connection = &mut *execution.connection;
-    if !connection.core.shard.router().is_enabled(Feature::ObjectLocks) {
-        return Ok(());
-    }
     let (cancel, timeout) = (connection.cancel.clone(), connection.settings.limits().lock);
     let fencing = Fencing { spares_key_share, yields: true, ..Fencing::default() };
     boxed(connection.open_transaction().kv.fence_table(table, fencing, timeout, cancel.requested())).await

@@ -42,7 +42,7 @@ mod table;
 pub(crate) mod temporary;
 
 use crate::{
-    base::{boxed::boxed, features::Feature, sqlstate::SqlState, value::Value},
+    base::{boxed::boxed, sqlstate::SqlState, value::Value},
     catalog::{Catalog, ObjectKind, defaults},
     coordinator::execution::{Execution, nested::tables_in_use, plan::CachedPlan},
     error::{Error, Result},
@@ -120,8 +120,7 @@ async fn attempt(
     boxed(older_definitions::keep_meanings(execution, &before)).await?;
     tables_in_use::check_unchanged(execution, &before, &tag)?;
     temporary::check_no_permanent_users(execution)?;
-    access::check_readable_by_all_nodes(execution)?;
-    require_application_sql(execution, &before)?;
+    check_and_mark(execution, &before)?;
     publishing::review(execution, &before, nesting == Nesting::Outermost)?;
     access::audit(execution, define, plan.parsed());
     if let Define::AlterTable { table, actions } = define
@@ -235,21 +234,16 @@ fn check_not_built_in(define: &Define, catalog: &Catalog) -> Result<()> {
     Err(error.with_hint("Remove its rows with DELETE."))
 }
 
-/// Fails if the statement has added something that a node of the cluster cannot read. Otherwise the catalog gets the row that
-/// older builds refuse. It also fails for a unique key that no node can enforce.
-fn require_application_sql(execution: &mut Execution<'_>, before: &Catalog) -> Result<()> {
+/// Fails if the statement has added a unique key that no node can enforce. If it has added something that an old build could
+/// misread, the catalog gets a marker row that they refuse.
+fn check_and_mark(execution: &mut Execution<'_>, before: &Catalog) -> Result<()> {
     let catalog = execution.connection.catalog();
     crate::sql::bind::row_comparison::check_unique_keys(&catalog, before)?;
     let is_shared = execution.connection.catalog_change().is_some();
     if is_shared && !catalog.has_application_sql() && catalog.needs_application_sql(before) {
-        execution.connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
         execution.connection.catalog_mut()?.mark_application_sql();
     }
-    if is_shared && defaults::needs_corrected_keys(&catalog, before) {
-        execution.connection.core.shard.router().require_feature(Feature::CorrectedKeys)?;
-    }
     if is_shared && !defaults::is_marked(&catalog) && defaults::needs_mark(&catalog, before) {
-        execution.connection.core.shard.router().require_feature(Feature::PostgresDefaults)?;
         defaults::mark(execution.connection.catalog_mut()?);
     }
     Ok(())

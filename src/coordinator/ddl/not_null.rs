@@ -12,7 +12,7 @@ use super::{
     },
 };
 use crate::{
-    base::{features::Feature, sqlstate::SqlState},
+    base::sqlstate::SqlState,
     catalog::{CheckConstraint, Table},
     coordinator::execution::Execution,
     error::{Error, Result},
@@ -75,7 +75,7 @@ pub async fn keep_name(
 ) -> Result<()> {
     let is_named = table.not_null_constraint(table.columns[position_of(table, column)?].id).is_some();
     let is_free = name.is_some_and(|name| require_free_constraint(table, name).is_ok());
-    if is_named || !is_free || !execution.connection.core.shard.router().is_enabled(Feature::RecentSql) {
+    if is_named || !is_free {
         return Ok(());
     }
     add(execution, table, (name, column), true, Rows::None).await

@@ -167,7 +167,7 @@ impl Completion<'_> {
     /// So its names are looked up in its own schema and in those of the objects that it is known to use.
     fn routine(&self) -> Option<Routine> {
         let catalog = self.before.catalog;
-        let old = self.after.routine(self.oid).filter(|_| self.before.statistics.has_bound_definitions())?;
+        let old = self.after.routine(self.oid)?;
         let used = old.uses.iter().copied().chain(old.parameters.iter().filter_map(|it| it.declared.dependency()));
         let schemas = used.filter_map(|oid| catalog.schema_and_name(oid)).map(|(schema, _)| schema);
         let name = |id: SchemaId| catalog.schema(id).map(|schema| schema.name.clone());

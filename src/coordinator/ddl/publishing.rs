@@ -2,7 +2,7 @@
 
 use super::edit::change_table;
 use crate::{
-    base::{features::Feature, sqlstate::SqlState},
+    base::sqlstate::SqlState,
     catalog::{
         Catalog, Table, TriggerEvent,
         publication::{self, ReplicaIdentity},
@@ -51,9 +51,6 @@ pub fn review(execution: &mut Execution<'_>, before: &Catalog, warns: bool) -> R
     let catalog = execution.connection.catalog();
     if execution.connection.catalog_change().is_none() || !publication::is_used(&catalog) {
         return Ok(());
-    }
-    if !publication::is_used(before) {
-        execution.connection.core.shard.router().require_feature(Feature::ChangeStreams)?;
     }
     check_namespaces(before, &catalog)?;
     let changed = Vec::from_iter(catalog.tables_changed_since(before).into_iter().filter_map(|id| catalog.table(id)));

@@ -9,7 +9,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{KeyspaceId, TableId},
         sqlstate::SqlState,
     },
@@ -42,7 +41,6 @@ pub async fn start(
     declared: Option<&Partitioning>,
 ) -> Result<()> {
     let (core, catalog) = (execution.connection.core.clone(), execution.connection.catalog());
-    core.shard.router().require_feature(Feature::ReplicationChanges)?;
     concurrent::check_alone(execution, STATEMENT).map_err(|error| error.with_hint("Run it in autocommit."))?;
     // First, since any ALTER TABLE of a temporary table counts as a change.
     definition::check_movable(&catalog, table)?;
@@ -64,13 +62,13 @@ pub async fn start(
     definition::check_indexes_built(table)?;
     definition::check_mode(&catalog, table, replication.mode)?;
     let mut changed = definition::changed(&catalog, table, multi)?;
-    if changed.needs_multi_leader_checks() {
-        core.shard.router().require_feature(Feature::MultiLeaderChecks)?;
-    }
     quorums::check(execution, &changed, &replication)?;
     let old = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table has no keyspace"))?;
     let partitioning = match declared {
-        Some(declared) => keyspace::require_auto_partitioning(execution).map(|()| declared.clone())?,
+        Some(declared) => {
+            auto::mark(execution.connection.catalog_mut()?);
+            declared.clone()
+        }
         None => partitioning(&core.shard.control().topology(), table, old, replication.mode),
     };
     if index_keyspace::obstacle_in_options(replication.mode, matches!(partitioning, Partitioning::Ring { .. }))

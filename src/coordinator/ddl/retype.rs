@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{ColumnId, TableId},
         sqlstate::SqlState,
         types::{DataType, DeclaredType, TypeKind},
@@ -71,8 +70,7 @@ pub async fn set_types(execution: &mut Execution<'_>, old: &Arc<Table>, changes:
         }
         (column.domain, column.storage) = (change.to.domain, None);
         column.is_converted |= column.generated.is_some()
-            && (impact == Impact::Rows || column.data_type != old.columns[position].data_type)
-            && execution.connection.core.shard.router().is_enabled(Feature::CorrectedKeys);
+            && (impact == Impact::Rows || column.data_type != old.columns[position].data_type);
         assignments.push((position, value));
     }
     let rewrites = impacts.values().any(|impact| *impact == Impact::Rows);
@@ -238,7 +236,6 @@ fn is_affected(index: &Index, changed: &BTreeMap<ColumnId, Impact>) -> bool {
 /// Whether a changed column of an index has a collation that its entries do not follow.
 fn is_reordered(execution: &Execution<'_>, table: &Table, index: &Index, changed: &BTreeMap<ColumnId, Impact>) -> bool {
     index.columns.iter().any(|part| changed.contains_key(&part.column))
-        && execution.connection.core.shard.router().is_enabled(crate::base::features::Feature::PostgresDefaults)
         && index.collated != crate::catalog::collation::keys_of(&execution.connection.catalog(), table, index)
 }
 

@@ -37,7 +37,7 @@ pub fn create_database(
         return Err(Error::new(SqlState::DUPLICATE_DATABASE, message));
     }
     if defaults == Preset::Scalable {
-        super::keyspace::require_auto_partitioning(execution)?;
+        crate::catalog::auto::mark(execution.connection.catalog_mut()?);
     }
     let catalog = execution.connection.catalog_mut()?;
     let database = DatabaseId(catalog.next_oid());

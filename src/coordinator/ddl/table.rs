@@ -8,7 +8,7 @@ use super::{
     keyspace, quorums, sequence,
 };
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::TableId, limits, sqlstate::SqlState},
+    base::{boxed::boxed, ids::TableId, limits, sqlstate::SqlState},
     catalog::{Catalog, Engine, Partitioning, Replication, SQL_KEYSPACE, Table, publication::is_published},
     coordinator::{
         dml,
@@ -163,9 +163,8 @@ pub async fn truncate(
         if is_published(&execution.connection.catalog(), &old) {
             published.push(Emptied { table: id, old: old.storage, new: storage });
         }
-        let is_counted = execution.connection.core.shard.router().is_enabled(Feature::ChangeStreams);
         change_table(execution, id, |table| {
-            (table.storage, table.truncations) = (storage, table.truncations.wrapping_add(is_counted.into()));
+            (table.storage, table.truncations) = (storage, table.truncations.wrapping_add(1));
         })?;
         if restart_identity {
             sequence::restart_owned(execution, id)?;

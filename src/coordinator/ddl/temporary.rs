@@ -3,7 +3,6 @@
 use super::catalog_edit::edit_catalog;
 use crate::{
     base::{
-        features::Feature,
         ids::{KeyspaceId, StorageId},
         sqlstate::SqlState,
         write::{Write, WriteKind},
@@ -28,7 +27,6 @@ const RESERVATION_WAIT: Duration = Duration::from_secs(5);
 /// Creates the session's temporary schema.
 pub(super) async fn create_schema(execution: &mut Execution<'_>) -> Result<()> {
     let connection = &mut *execution.connection;
-    connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
     connection.begin_definition_of(true).await?;
     let (database, process_id) = (connection.database, connection.process_id);
     let counters = connection.temporary.counters.clone();

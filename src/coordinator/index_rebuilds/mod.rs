@@ -10,7 +10,7 @@ mod withdraw;
 
 use super::state::shared::Core;
 use crate::{
-    base::{boxed::boxed, datetime::tzdb, features::Feature, ids::ShardId, sqlstate::SqlState},
+    base::{boxed::boxed, datetime::tzdb, ids::ShardId, sqlstate::SqlState},
     catalog::{Catalog, Index, IndexState, Object, Table, index::Outdated, index_conversion, system_tablet},
     cluster::JobId,
     error::{Error, Result},
@@ -42,7 +42,7 @@ pub fn troubles(shard: &Shard) -> Vec<Error> {
     // During a rolling upgrade they are expected, and no rebuild would help.
     let is_trouble = |reason: &Outdated| *reason != Outdated::Corrected || all_nodes_agree(shard, *reason);
     let indexes = indexes(&catalog).filter(|(_, index)| index.copy_of.is_none()).filter_map(|(table, index)| {
-        let reason = outdated(shard, &catalog, table, index).filter(is_trouble)?;
+        let reason = outdated_indexes::reason(&catalog, table, index).filter(is_trouble)?;
         let (database, name) = names_of(&catalog, table, index)?;
         let remedy = match is_left_to_owner(&catalog, table, index) {
             true => "With the TimeZone and search_path of the application, run",
@@ -63,7 +63,7 @@ fn disagreement(shard: &Shard) -> Option<Error> {
         let release = member.build.time_zones.as_deref().unwrap_or(tzdb::UNRECORDED_VERSION);
         (release != own).then(|| format!("{} has {release}", member.name))
     }));
-    if differing.is_empty() || !topology.is_enabled(Feature::BoundDefinitions) {
+    if differing.is_empty() {
         return None;
     }
     let message = format!("this node has the time zone rules {own}, but {}", differing.join(", "));
@@ -75,10 +75,6 @@ fn disagreement(shard: &Shard) -> Option<Error> {
 
 fn indexes(catalog: &Catalog) -> impl Iterator<Item = (&Table, &Index)> {
     catalog.tables_to_back_up().flat_map(|table| table.indexes.iter().map(move |index| (&**table, index)))
-}
-
-fn outdated(shard: &Shard, catalog: &Catalog, table: &Table, index: &Index) -> Option<Outdated> {
-    outdated_indexes::reason(catalog, table, index, shard.router().is_enabled(Feature::BoundDefinitions))
 }
 
 /// Whether a rebuild would give an index that all nodes can trust.
@@ -100,24 +96,21 @@ fn is_left_to_owner(catalog: &Catalog, table: &Table, index: &Index) -> bool {
 }
 
 fn is_due(shard: &Shard, catalog: &Catalog, table: &Table, index: &Index) -> bool {
-    if is_to_convert(shard, catalog, table, index) {
+    if is_to_convert(catalog, table, index) || index.awaits_entries() {
         return true;
     }
-    if index.awaits_entries() {
-        return shard.router().is_enabled(Feature::InvertedIndexes);
-    }
     index.state.is_built()
-        && outdated(shard, catalog, table, index).is_some_and(|reason| all_nodes_agree(shard, reason))
+        && outdated_indexes::reason(catalog, table, index).is_some_and(|reason| all_nodes_agree(shard, reason))
         && !is_left_to_owner(catalog, table, index)
 }
 
 /// An outdated index is rebuilt first.
-fn is_to_convert(shard: &Shard, catalog: &Catalog, table: &Table, index: &Index) -> bool {
-    index_conversion::is_pending(table, index) && outdated(shard, catalog, table, index).is_none()
+fn is_to_convert(catalog: &Catalog, table: &Table, index: &Index) -> bool {
+    index_conversion::is_pending(table, index) && outdated_indexes::reason(catalog, table, index).is_none()
 }
 
 async fn rebuild(core: &Rc<Core>, catalog: &Catalog, table: &Table, index: &Index) -> Result<()> {
-    if is_to_convert(&core.shard, catalog, table, index) {
+    if is_to_convert(catalog, table, index) {
         boxed(make_global(core, table, index)).await?;
         tracing::info!("index \"{}\" was made global", index.name);
     } else {
@@ -161,7 +154,7 @@ pub(super) async fn run(core: Weak<Core>) {
 async fn withdraw_all(core: &Rc<Core>) -> bool {
     let (shard, catalog, mut is_complete) = (&core.shard, core.shard.catalog(), true);
     let trusted = indexes(&catalog).filter(|(table, index)| {
-        outdated(shard, &catalog, table, index).is_some_and(|reason| withdraw::is_needed(shard, index, reason))
+        outdated_indexes::reason(&catalog, table, index).is_some_and(|reason| withdraw::is_needed(shard, index, reason))
     });
     for table in BTreeSet::from_iter(trusted.map(|(table, _)| table.id)) {
         if let Err(error) = boxed(withdraw::withdraw(core, table)).await {

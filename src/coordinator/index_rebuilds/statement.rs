@@ -1,7 +1,6 @@
 //! Runs the statements of an automatic rebuild, each in a session of its own.
 
 use crate::{
-    base::features::Feature,
     catalog::{Catalog, Index, Table, key_text::name_path},
     coordinator::{
         Session,
@@ -29,11 +28,9 @@ pub fn names_of(catalog: &Catalog, table: &Table, index: &Index) -> Option<(Stri
     Some((database.to_owned(), format!("{}.{}", quote(schema), quote(&index.name))))
 }
 
-/// Runs `command INDEX` under the settings of the index's last build, concurrently if possible.
+/// Runs `command INDEX` under the settings of the index's last build, while writers go on.
 pub async fn execute(core: &Rc<Core>, command: &str, table: &Table, index: &Index) -> Result<()> {
-    // Older builds would not keep `Index::copy_of`. An index without entries is filled without a copy.
-    let is_concurrent = index.awaits_entries() || core.shard.router().is_enabled(Feature::CorrectedKeys);
-    run(core, (&format!("{command} INDEX{}", if is_concurrent { " CONCURRENTLY" } else { "" }), ""), table, index).await
+    run(core, (&format!("{command} INDEX CONCURRENTLY"), ""), table, index).await
 }
 
 /// Drops the hidden copy that a rebuild has left. The session is not READ COMMITTED, so the pause does not stop it.

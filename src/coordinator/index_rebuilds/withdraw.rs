@@ -2,9 +2,8 @@
 //!
 //! This node writes other keys, so those nodes would miss its rows. So would this node, if it went back to its old build or rules.
 
-use super::outdated;
 use crate::{
-    base::{features::Feature, ids::TableId},
+    base::ids::TableId,
     catalog::{
         Index, IndexState, Table,
         index::{MIXED_RELEASES, Outdated, ZoneRules},
@@ -15,6 +14,7 @@ use crate::{
     },
     error::Result,
     shard::Shard,
+    sql::bind::outdated_indexes,
 };
 use std::rc::Rc;
 
@@ -23,11 +23,7 @@ pub fn is_needed(shard: &Shard, index: &Index, reason: Outdated) -> bool {
     match reason {
         Outdated::OtherZones => true,
         Outdated::MixedZones => false,
-        Outdated::Corrected => {
-            index.state == IndexState::Valid
-                && shard.router().is_enabled(Feature::ObjectLocks)
-                && !super::all_nodes_agree(shard, reason)
-        }
+        Outdated::Corrected => index.state == IndexState::Valid && !super::all_nodes_agree(shard, reason),
     }
 }
 
@@ -38,9 +34,9 @@ pub async fn withdraw(core: &Rc<Core>, id: TableId) -> Result<()> {
     let Some(old) = catalog.table(id) else { return Ok(()) };
     let mut table = Table::clone(old);
     for index in &mut table.indexes {
-        match outdated(&core.shard, &catalog, old, index).filter(|reason| is_needed(&core.shard, index, *reason)) {
+        match outdated_indexes::reason(&catalog, old, index).filter(|reason| is_needed(&core.shard, index, *reason)) {
             None => {}
-            // Older builds know no revisions.
+            // A node with older functions cannot tell that the index is outdated.
             Some(Outdated::Corrected) => index.state = IndexState::Stale,
             Some(_) => {
                 // An index without a record calls no routine, so any settings will do.

@@ -6,7 +6,6 @@ use super::{expressions::Analysis, values::Typed};
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::SchemaId,
         sqlstate::SqlState,
         types::{DataType, DeclaredType, TypeKind},
@@ -231,9 +230,6 @@ pub fn collated(connection: &Connection, data_type: DataType, name: &QualifiedNa
     let collation = connection.with_scope(&catalog, |scope| {
         sql::resolve::types::find_collation(&catalog, scope.database, scope.search_path, scope.actor.role, name)
     })?;
-    if !collation.is_released() {
-        connection.core.shard.router().require_feature(Feature::PostgresDefaults)?;
-    }
     sql::resolve::types::require_collatable(data_type)?;
     sql::resolve::types::collated(data_type, collation)
 }

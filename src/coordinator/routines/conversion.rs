@@ -7,7 +7,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         types::{DataType, DeclaredType, RowField, TypeKind, describe},
         value::Value,
     },
@@ -57,13 +56,9 @@ pub async fn check_converted(
     Ok(())
 }
 
-/// A row as a value of type `record`. An older node would take its description for more fields.
+/// A row as a value of type `record`.
 pub fn as_record(connection: &mut Connection, typed: &Typed) -> Value {
-    let is_enabled = connection.core.shard.router().is_enabled(Feature::BoundDefinitions);
-    match is_enabled {
-        true => describe(&typed.value, typed.data_type, &connection.facts().style.types),
-        false => typed.value.clone(),
-    }
+    describe(&typed.value, typed.data_type, &connection.facts().style.types)
 }
 
 /// A value as the result of a routine, or as one row of it.

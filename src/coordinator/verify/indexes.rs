@@ -13,7 +13,7 @@ use crate::{
     error::Result,
     rpc::calls::KeyValue,
     sql::{
-        bind::{new_values::index_values, outdated_indexes::reason_in},
+        bind::{new_values::index_values, outdated_indexes},
         expr::Expr,
         modify::Layout,
     },
@@ -34,7 +34,10 @@ impl Entries {
         let table = with_only_index(&checker.part.table, index.id);
         let expressions = checker
             .bind(|context| {
-                reason_in(context, &table, index).is_none().then(|| index_values(&table, context)).transpose()
+                outdated_indexes::reason(context.catalog, &table, index)
+                    .is_none()
+                    .then(|| index_values(&table, context))
+                    .transpose()
             })
             .await?;
         Ok(expressions.map(|expressions| Entries { table, expressions }))

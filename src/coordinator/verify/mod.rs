@@ -31,7 +31,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{IndexId, TableId},
         sqlstate::SqlState,
     },
@@ -87,7 +86,7 @@ pub(super) async fn step(core: &Rc<Core>, scope: &VerifyScope, cursor: Option<&s
     let (env, mut step) = (core.shard.env(), VerifyStep::default());
     let (until, mut tables) = (env.now() + STEP_TIME, selection.tables(&basis.catalog));
     if is_first {
-        step.findings.extend(tables.iter().flat_map(|table| outdated_indexes(core, &basis.catalog, table)));
+        step.findings.extend(tables.iter().flat_map(|table| outdated_indexes(&basis.catalog, table)));
     }
     let mut version = basis.catalog.version();
     loop {
@@ -210,10 +209,9 @@ impl Selection {
 }
 
 /// A fault for each index of a table with keys of other time zone rules, and a note for each that only may have other keys.
-fn outdated_indexes(core: &Core, catalog: &Catalog, table: &Table) -> Vec<Finding> {
-    let are_recorded = core.shard.router().is_enabled(Feature::BoundDefinitions);
+fn outdated_indexes(catalog: &Catalog, table: &Table) -> Vec<Finding> {
     let findings = table.indexes.iter().filter(|index| index.copy_of.is_none()).filter_map(|index| {
-        let reason = reason(catalog, table, index, are_recorded)?;
+        let reason = reason(catalog, table, index)?;
         let (table, message) = (qualified_name(catalog, table), reason.describe(index));
         Some(match reason {
             crate::catalog::index::Outdated::Corrected => Finding::note(FindingKind::Skipped, table, message),

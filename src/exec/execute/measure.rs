@@ -23,7 +23,7 @@ pub struct Measured {
     pub rows: u64,
     /// Time spent in it and below; of several cores the longest.
     pub busy_nanos: u64,
-    /// The part of that time before its first row. Zero if it had none, or if an older node measured it.
+    /// The part of that time before its first row. Zero if it had none.
     pub first_row_nanos: u64,
     /// Cores that ran it.
     pub runs: u32,

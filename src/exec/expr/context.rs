@@ -410,8 +410,7 @@ impl Context {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many or too long configuration parameters")
                 .with_hint("Call set_config for fewer names."));
         }
-        // A refusal ends the statement at the host. A fragment that an earlier release has planned has no host, and leaves the
-        // change for the end of its statement.
+        // A refusal ends the statement at the host. Without a host, the change is left for the end of the statement.
         _ = host::call(HostCall::ChangeSetting);
         Ok(())
     }

@@ -31,9 +31,6 @@ use std::{
     sync::LazyLock,
 };
 
-/// Their overloads of the first release are only for the plans of older nodes. SQL means the entries of these names.
-const REPLACED_OVERLOADS: [&str; 2] = ["pg_get_statisticsobjdef_columns", "pg_relation_is_publishable"];
-
 /// The entries of every module that has some.
 const MODULES: &[&[Entry]] = &[
     functions::arithmetic::ENTRIES,
@@ -160,6 +157,7 @@ pub struct Entry {
     pub sleeps: bool,
     pub once_per_batch: bool,
     pub needs_array_type: bool,
+    pub is_overridable: bool,
     /// Only nodes with this feature know it.
     pub feature: Option<Feature>,
     /// It must not run in a fragment.
@@ -186,6 +184,7 @@ const fn entry(name: &'static str, arguments: &'static [Slot], result: Slot, kin
         sleeps: false,
         once_per_batch: false,
         needs_array_type: matches!(arguments, [Slot::AnyArray, ..]),
+        is_overridable: false,
         feature: None,
         on_coordinator: false,
         needs_columns: false,
@@ -340,14 +339,15 @@ impl Entry {
         Entry { on_coordinator: true, ..self }
     }
 
-    /// It cannot be called before the feature `recent_sql` is enabled.
-    pub const fn recent(self) -> Entry {
-        self.needs_feature(Feature::RecentSql)
+    /// A user's function of its name is called instead, if that takes the arguments. Applications have defined functions such as
+    /// `uuidv7` before they were built in, and go on calling their own.
+    pub const fn overridable(self) -> Entry {
+        Entry { is_overridable: true, ..self }
     }
 
-    /// It cannot be called before a feature is enabled.
+    /// It cannot be called before a feature is enabled. As a new function, it is also [`overridable`](Entry::overridable).
     pub const fn needs_feature(self, feature: Feature) -> Entry {
-        Entry { feature: Some(feature), ..self }
+        Entry { feature: Some(feature), ..self.overridable() }
     }
 
     /// It belongs to an extension.
@@ -486,8 +486,7 @@ pub fn by_wire_name(name: &str) -> Option<Function> {
 
 /// The signatures of one kind that the [`overloaded`] entries have, by number.
 pub fn numbered(kind: Kind) -> impl Iterator<Item = &'static Signature<Function>> {
-    let of_kind = NUMBERED.iter().filter(move |(listing, _)| listing.kind == kind).map(|(_, signature)| signature);
-    of_kind.filter(|signature| !REPLACED_OVERLOADS.contains(&signature.name))
+    NUMBERED.iter().filter(move |(listing, _)| listing.kind == kind).map(|(_, signature)| signature)
 }
 
 /// All entries with a single signature, by name.

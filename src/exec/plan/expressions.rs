@@ -3,7 +3,7 @@
 use crate::{
     base::{
         fiber,
-        types::{DataType, Order, TypeKind},
+        types::{DataType, TypeKind},
         value::Value,
     },
     sql::expr::{
@@ -68,16 +68,6 @@ pub fn needs_coordinator(expr: &Expr) -> bool {
         Expr::Call { function, .. } => function.runs_on_coordinator(),
         part => matches!(part, Expr::Correlated { .. }),
     })
-}
-
-/// Whether it is an anonymous row whose fields do not compare as their bytes do.
-pub fn has_typed_order(data_type: DataType) -> bool {
-    matches!(Order::uncollated(data_type), Order::Fields { .. })
-}
-
-/// Whether an expression may compare such rows.
-pub fn compares_typed_rows(expr: &Expr) -> bool {
-    any(expr, &|part| part.children().into_iter().filter(|child| has_typed_order(child.data_type())).count() > 1)
 }
 
 /// Calls of volatile functions of the coordinator, whose effects outlast the statement.

@@ -196,7 +196,7 @@ pub struct Scan {
     pub covered: bool,
     /// Rows in the first batch: few where few are wanted. Later ones grow.
     pub first_rows: usize,
-    /// Only so many rows are needed of each combination of values that the bounds give; more may come. Needs `application_sql`.
+    /// Only so many rows are needed of each combination of values that the bounds give; more may come.
     pub rows_per_key: Option<Box<Expr>>,
 }
 
@@ -236,9 +236,8 @@ pub enum Bound {
     /// Lower and upper limit, each with whether it is included.
     Range { low: Option<(Expr, bool)>, high: Option<(Expr, bool)> },
     /// The only bound of a GIN index: a condition over its key columns. The scan finds at least the rows that meet it, in no order.
-    /// Needs `inverted_indexes`, as such an index does.
     Search(Expr),
-    /// Column IS NULL. This and the following need the feature `index_plans`.
+    /// Column IS NULL.
     Null,
     /// The keys within any of several lists of bounds, each on this column and the following ones. No key is read twice.
     Any(Vec<Vec<Bound>>),

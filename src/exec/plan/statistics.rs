@@ -36,37 +36,17 @@ pub trait Statistics {
     fn parallelism(&self) -> Parallelism {
         Parallelism { mode: ExchangeMode::Off, workers: 1, tablets_per_core: 1, has_network: false }
     }
-    /// Whether the cluster has enabled a feature. The `has_` methods below ask this.
+    /// Whether the cluster has enabled a feature.
     fn is_enabled(&self, _: Feature) -> bool {
         true
-    }
-    /// Whether all nodes run the operators of the feature `application_sql` in fragments.
-    fn has_application_sql(&self) -> bool {
-        self.is_enabled(Feature::ApplicationSql)
-    }
-    /// Whether all nodes can read a routine that is stored with the meanings of its names.
-    fn has_bound_definitions(&self) -> bool {
-        self.is_enabled(Feature::BoundDefinitions)
-    }
-    /// Fails unless all nodes know the functions and definitions of the feature `recent_sql`.
-    fn require_recent_sql(&self) -> Result<()> {
-        self.require_feature(Feature::RecentSql)
     }
     /// Fails unless the cluster has enabled a feature.
     fn require_feature(&self, _: Feature) -> Result<()> {
         Ok(())
     }
-    /// Whether all nodes know the collations of the feature `postgres_defaults`.
-    fn has_postgres_defaults(&self) -> bool {
-        self.is_enabled(Feature::PostgresDefaults)
-    }
     /// The catalog at a past time, in microseconds since the Unix epoch.
     fn catalog_at(&self, _: i64) -> Result<Arc<PastCatalog>> {
         Err(Error::unsupported("AS OF SYSTEM TIME in this statement"))
-    }
-    /// Whether all nodes know the bounds and operators of the feature `index_plans`.
-    fn has_index_plans(&self) -> bool {
-        self.is_enabled(Feature::IndexPlans)
     }
     /// Whether an index has entries for all rows that the statement is to see.
     fn is_filled(&self, _: &Index) -> bool {

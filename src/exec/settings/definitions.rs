@@ -242,11 +242,6 @@ pub fn definition(name: &str) -> Option<&'static Definition> {
     BY_LENGTH.get(name.len())?.iter().copied().find(|definition| definition.name.eq_ignore_ascii_case(name))
 }
 
-/// Whether a node without the feature `integrity_checks` would refuse every session that has this setting stored.
-pub fn needs_upgraded_nodes(name: &str) -> bool {
-    name.starts_with("tcp_") && !name.contains('.') || name == "transaction_timeout" || name == REQUIRE_TLS
-}
-
 /// The name as it is defined; names with a dot are lower case.
 pub fn canonical(name: &str) -> String {
     match definition(name) {

@@ -18,7 +18,7 @@ pub use definitions::Kind;
 pub use definitions::canonical;
 pub use definitions::definition;
 pub use definitions::unknown;
-pub use definitions::{DEFINITIONS, REQUIRE_TLS, needs_upgraded_nodes};
+pub use definitions::{DEFINITIONS, REQUIRE_TLS};
 pub use extra_checks::{EXTRA_ERRORS, EXTRA_WARNINGS, ExtraCheck, ExtraChecks};
 pub use for_tools::FOR_TOOLS;
 pub use units::duration_millis;

@@ -63,13 +63,13 @@ pub fn unordered(join: &Join<'_>, known: &dyn Statistics) -> Option<Placed> {
         Place::Here => false,
     };
     let are_streams = is_one_stream(&left) && is_one_stream(&right);
-    let pays = match runs_in_fragments(&left, &right, &keys, known) {
+    let pays = match runs_in_fragments(&left, &right, &keys) {
         true => are_streams || left_rows.min(right_rows) >= SPILLING_ROWS * cores,
         false if known.cores() == 1 => are_streams || left_rows.min(right_rows) >= SPILLING_ROWS,
         false => are_streams && left_rows + right_rows <= ONE_CORE_ROWS_MAX,
     };
     let is_free = left.estimate.cost + right.estimate.cost <= ORDER_COST_MAX * unsorted_cost;
-    (pays && is_free).then(|| merged(join, [left, right], keys, rest, known))
+    (pays && is_free).then(|| merged(join, [left, right], keys, rest))
 }
 
 /// A merge join whose rows come in the order of `keys`, if that is cheaper than sorting when only the first `wanted` are read.
@@ -122,7 +122,7 @@ fn ordered(
                 Some(placed)
             };
             let (keys, left, right) = sorted_sides(keys, fixed, read)?;
-            Some(merged(&join, [left, right], keys, rest, known))
+            Some(merged(&join, [left, right], keys, rest))
         }
         _ => None,
     }
@@ -220,20 +220,14 @@ fn pairs_of(keys: &[Key]) -> Vec<(Expr, Expr)> {
 }
 
 /// Whether the sides are co-located. Partitions that are read one after the other are joined as they reach the coordinator.
-fn runs_in_fragments(left: &Placed, right: &Placed, keys: &[Key], known: &dyn Statistics) -> bool {
+fn runs_in_fragments(left: &Placed, right: &Placed, keys: &[Key]) -> bool {
     let is_serial =
         |side: &Placed| matches!(side.place, Place::Fragment(Part { targets: Targets::InOrder { .. }, .. }));
-    known.has_application_sql() && !is_serial(left) && !is_serial(right) && are_together(left, right, &pairs_of(keys))
+    !is_serial(left) && !is_serial(right) && are_together(left, right, &pairs_of(keys))
 }
 
-fn merged(
-    join: &Join<'_>,
-    [left, right]: [Placed; 2],
-    keys: Vec<Key>,
-    rest: Vec<Expr>,
-    known: &dyn Statistics,
-) -> Placed {
-    let (left, right) = match runs_in_fragments(&left, &right, &keys, known) {
+fn merged(join: &Join<'_>, [left, right]: [Placed; 2], keys: Vec<Key>, rest: Vec<Expr>) -> Placed {
+    let (left, right) = match runs_in_fragments(&left, &right, &keys) {
         true => (left, right),
         false => (gathered(left, Some(order_of(&keys, 0))), gathered(right, Some(order_of(&keys, 1)))),
     };

@@ -19,7 +19,6 @@ mod partitioning;
 mod past;
 mod per_row;
 mod row_ids;
-mod row_order;
 mod run_condition;
 mod runtime_filter;
 mod scan;
@@ -93,10 +92,7 @@ impl Placed {
 }
 
 /// The physical plan with its rows on the coordinator, and its estimates. `expected` has the rows of the logical operators.
-pub fn planned(mut plan: Logical, mut expected: Rows, known: &dyn Statistics) -> (Node, Estimate) {
-    if !known.has_bound_definitions() {
-        row_order::keep_on_coordinator(&mut plan, &mut expected);
-    }
+pub fn planned(plan: Logical, expected: Rows, known: &dyn Statistics) -> (Node, Estimate) {
     let placed = gathered(placed(plan, expected, known), None);
     (placed.node, placed.estimate)
 }

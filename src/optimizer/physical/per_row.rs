@@ -44,7 +44,7 @@ impl Choice {
 /// The cheaper of the two directions, if it costs less than trying all pairs.
 pub fn choose(join: &Join<'_>, known: &dyn Statistics) -> Option<Choice> {
     let is_fixed = |part: &Expr| is_volatile(part) || needs_coordinator(part);
-    if join.condition.is_empty() || join.condition.iter().any(is_fixed) || !known.has_index_plans() {
+    if join.condition.is_empty() || join.condition.iter().any(is_fixed) {
         return None;
     }
     let each = (0..2).filter_map(|outer| starting_from(join, outer, known));

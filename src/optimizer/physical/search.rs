@@ -57,7 +57,7 @@ pub fn choice(join: &Join<'_>, outer: usize, outer_rows: f64, saved: f64, known:
         Logical::Scan { .. } | Logical::Append { .. } => false,
         _ => return None,
     };
-    if !known.has_index_plans() || (is_derived && side.operators().nth(OPERATORS_MAX).is_some()) {
+    if is_derived && side.operators().nth(OPERATORS_MAX).is_some() {
         return None;
     }
     let (keys, mut rest) = equi_keys(join.condition_from(outer), width);

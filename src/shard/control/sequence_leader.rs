@@ -91,7 +91,7 @@ async fn reserve(
     if !counter.holders.contains(&node) {
         counter.holders.push(node);
     }
-    counter.record(node, sequence.generation, &mut block);
+    counter.record(node, sequence.generation, &block);
     let written = system.transactions.commit_one(snapshot.timestamp(), vec![counter.to_write(id)?], &[]).await;
     let is_written = matches!(written.map_err(|failure| system.error(failure))?, Whole::Committed(_));
     let first = block.value.last_value;

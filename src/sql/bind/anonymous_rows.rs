@@ -2,10 +2,7 @@
 //!
 //! A value of a named row type has a place for each dropped field, and may lack the fields that were added after it was stored.
 
-use super::{
-    BindContext,
-    rows::{field_at, internal_call, typed_row},
-};
+use super::rows::{field_at, internal_call, typed_row};
 use crate::{
     base::types::{DataType, RowField, TypeKind},
     catalog::Catalog,
@@ -42,15 +39,11 @@ pub(super) fn with_fields(row: Expr, fields: &[RowField]) -> Result<Expr> {
 }
 
 /// A value that joins others in the type `common`. If that is a record of unknown fields, a row takes its own with it.
-pub(super) fn described(value: Expr, common: DataType, context: &BindContext<'_>) -> Result<Expr> {
+pub(super) fn described(value: Expr, common: DataType) -> Result<Expr> {
     if common.element() != DataType::of(TypeKind::Record)
         || value.data_type().shape().is_none_or(|fields| RowField::are_implied(&fields))
     {
         return Ok(value);
     }
-    match context.statistics.has_bound_definitions() {
-        true => internal_call("described_row", vec![value], common),
-        // An older node would take the description for more fields.
-        false => Ok(Expr::Coalesce { operands: vec![value], data_type: common }),
-    }
+    internal_call("described_row", vec![value], common)
 }

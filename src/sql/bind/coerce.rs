@@ -230,7 +230,7 @@ impl Binder<'_> {
     /// Converts one of the values that meet in a column or a result.
     pub(super) fn in_common_type(&mut self, expr: Expr, common: DataType, span: Span) -> Result<Expr> {
         let converted = self.implicit(expr, common, span)?;
-        super::anonymous_rows::described(converted, common, self.context)
+        super::anonymous_rows::described(converted, common)
     }
 
     /// Converts all to their common type.

@@ -33,18 +33,12 @@ use sqlparser::{
 pub(super) fn collation_named(binder: &Binder<'_>, name: &ast::ObjectName, data_type: DataType) -> Result<Collation> {
     let (context, at) = (binder.context, |error| binder.at(error, name.span()));
     types::require_collatable(data_type).map_err(at)?;
-    if data_type.kind.is_citext() {
-        context.statistics.require_feature(Feature::CorrectedKeys).map_err(at)?;
-    }
     let mut parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
     let (own, schema) = (parts.pop().unwrap_or_default(), parts.pop());
     let lookup = |schema: Option<&str>, name: &str| binder.lookup_collation(schema, name);
     let found = types::collation(context.catalog, schema.as_deref(), &own, &lookup).map_err(at)?;
     if let Some(of_user) = crate::catalog::collation::numbered(context.catalog, found) {
         context.catalog.require_schema_of(binder.naming_role(), of_user.oid).map_err(at)?;
-    } else if !found.is_released() && !context.statistics.has_postgres_defaults() {
-        let error = Error::unsupported(format_args!("the collation {own} before all nodes are upgraded"));
-        return Err(at(error.with_hint("It needs the feature postgres_defaults.")));
     }
     Ok(found)
 }
@@ -122,7 +116,7 @@ pub(super) fn pass_rules(context: &BindContext<'_>, name: &str, arguments: &mut 
     // Columns of different collations have always been allowed to meet here.
     let collation = derive_from(&*arguments).and_then(Derivation::decided).unwrap_or_default();
     // In a database without a locale, the order of a built-in collation is in the type, but its case rules are not.
-    let built_in = collation.filter(|_| !is_for_order && context.statistics.has_postgres_defaults()).map(TextRules::of);
+    let built_in = collation.filter(|_| !is_for_order).map(TextRules::of);
     let rules = context.catalog.rules_in(context.database, collation).or(built_in.filter(|it| it.has_unicode_case()));
     if let Some(rules) = rules.and_then(|rules| if is_for_order { rules.order() } else { Some(rules) }) {
         let operand = Box::new(std::mem::replace(&mut arguments[position], integer_literal(0)));

@@ -102,7 +102,7 @@ impl Binder<'_> {
         } else if Order::of(from) == Order::Natural {
             live_fields(row, catalog)
         } else {
-            described(comparable(row, !matches!(symbol(comparison), "=" | "<>"), catalog), common, self.context)
+            described(comparable(row, !matches!(symbol(comparison), "=" | "<>"), catalog), common)
         }
     }
 

@@ -165,7 +165,7 @@ impl Binder<'_> {
     fn followed_row(&self, table: &ScopeTable) -> Option<Expr> {
         let columns = || table.columns.iter().chain(&table.hidden);
         let (oid, _) = columns().find_map(|column| column.origin).filter(|_| table.is_relation)?;
-        if !self.lookup.follows_whole_row(oid, self.context.statistics.has_bound_definitions()) {
+        if !self.lookup.follows_whole_row(oid, true) {
             return None;
         }
         self.row_of_relation(oid, |number, _| columns().find(|column| column.origin == Some((oid, number))))

@@ -5,7 +5,7 @@
 //! cannot start them again. Leaving a privilege unchecked takes a call of [`BindState::unevaluated`].
 
 use crate::{
-    base::{features::Feature, fiber, ids::DatabaseId, text::Style, types::DeclaredType},
+    base::{fiber, ids::DatabaseId, text::Style},
     catalog::Catalog,
     error::Result,
     sql::{
@@ -49,14 +49,6 @@ impl<'a> BindContext<'a> {
     /// Fails for a function that some node of the cluster lacks.
     pub(super) fn require_known(&self, entry: &registry::Entry) -> Result<()> {
         entry.feature.map_or(Ok(()), |feature| self.statistics.require_feature(feature))
-    }
-
-    /// The same for a type.
-    pub(in crate::sql) fn known_type(&self, declared: DeclaredType) -> Result<DeclaredType> {
-        if declared.data_type.kind.is_text_search() {
-            self.statistics.require_feature(Feature::TextSearch)?;
-        }
-        Ok(declared)
     }
 
     /// Records that the statement calls an overload of a built-in function.

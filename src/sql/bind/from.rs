@@ -102,10 +102,7 @@ impl Binder<'_> {
                     if is_lateral { self.laterally(base, |binder| binder.query(query)) } else { self.query(query) }?;
                 let (name, span) = match alias {
                     Some(alias) => (names::fold(alias.name), alias.name.span),
-                    None => {
-                        self.context.statistics.require_recent_sql()?;
-                        (format!("{UNNAMED_SUBQUERY} {}", self.relations), Span::empty())
-                    }
+                    None => (format!("{UNNAMED_SUBQUERY} {}", self.relations), Span::empty()),
                 };
                 let columns = bound.fields.iter().enumerate().map(of_field).collect();
                 let columns =
@@ -137,7 +134,6 @@ impl Binder<'_> {
         if self.relation(&name).is_none()
             && let Some(relation) = relations::relation(name.schema.as_deref(), &name.name)
         {
-            relation.feature().map_or(Ok(()), |feature| self.context.statistics.require_feature(feature))?;
             if relation.is_for_superusers() {
                 self.context.state.need(crate::sql::actor::Need::Superuser(self.lookup.owner, relation.name));
             }

@@ -123,9 +123,9 @@ pub fn has_unknown_time_zone(catalog: &Catalog, index: &Index) -> bool {
     has_unknown_settings(index) && routines_of(catalog, index, &[], &mut BTreeMap::new()).into_iter().any(uses_zone)
 }
 
-/// Whether this node has other rules for the zones of an index. `are_recorded` says whether the cluster records rules: until it does,
-/// no rebuild could end the difference. An index with unknown settings does not count, since it is outdated under any rules.
-pub(super) fn has_other_rules(catalog: &Catalog, index: &Index, are_recorded: bool) -> bool {
+/// Whether this node has other rules for the zones of an index. An index with unknown settings does not count, since it is
+/// outdated under any rules.
+pub(super) fn has_other_rules(catalog: &Catalog, index: &Index) -> bool {
     let built = index.zone_rules.as_ref().map_or(tzdb::UNRECORDED_VERSION, |it| it.release.as_str());
     if built == tzdb::version() || has_unknown_settings(index) {
         return false;
@@ -133,6 +133,6 @@ pub(super) fn has_other_rules(catalog: &Catalog, index: &Index, are_recorded: bo
     let is_changed = |(name, checksum): &(String, u64)| tzdb::checksum(name) != Some(*checksum);
     match &index.zone_rules {
         Some(rules) => rules.zones.as_ref().is_none_or(|zones| zones.iter().any(is_changed)),
-        None => are_recorded && zones_of(catalog, index, None, &[]).is_none_or(|zones| !zones.is_empty()),
+        None => zones_of(catalog, index, None, &[]).is_none_or(|zones| !zones.is_empty()),
     }
 }

@@ -366,9 +366,7 @@ impl Binder<'_> {
             Err(error) if matches!(error.state(), SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN) => {
                 self.subplans.truncate(subplans);
                 self.modifying_with.has_both_rows = true;
-                let outputs = self.outputs(items, &with_old_and_new(namespace), Clause::Returning)?;
-                self.context.statistics.require_recent_sql()?;
-                outputs
+                self.outputs(items, &with_old_and_new(namespace), Clause::Returning)?
             }
             outputs => outputs?,
         };

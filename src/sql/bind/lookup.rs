@@ -213,9 +213,7 @@ impl<'a> Binder<'a> {
     pub(in crate::sql) fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
         let found = types::resolve_with(self.context.catalog, tree, &|schema, name| self.lookup_type(schema, name))?;
         let data_type = self.context.catalog.type_in(self.context.database, found.data_type);
-        self.context
-            .catalog
-            .nameable_type(self.naming_role(), self.context.known_type(DeclaredType { data_type, ..found })?)
+        self.context.catalog.nameable_type(self.naming_role(), DeclaredType { data_type, ..found })
     }
 
     /// The OID of the user's type of a name, or of the table or view whose row type it is.

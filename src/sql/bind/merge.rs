@@ -82,13 +82,6 @@ impl Binder<'_> {
             (clauses.is_empty(), "no WHEN clause"),
         ];
         reject_clauses(self.source, "MERGE", &foreign, span)?;
-        if returned.is_some()
-            || clauses
-                .iter()
-                .any(|clause| !matches!(clause.clause_kind, MergeClauseKind::Matched | MergeClauseKind::NotMatched))
-        {
-            self.context.statistics.require_recent_sql()?;
-        }
         let target = self.target("MERGE", table, Privileges::NONE, span)?;
         if target.is_view() || target.table.is_multi() {
             let kind = if target.is_view() { "a view" } else { "a multi-leader table" };

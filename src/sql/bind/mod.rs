@@ -249,9 +249,6 @@ pub fn statement(
     }
     let own = parsed.with_own_tree()?;
     let parsed = own.as_ref().unwrap_or(parsed);
-    if parsed.source.has_recent_spelling() {
-        context.statistics.require_recent_sql()?;
-    }
     let folded = parsed.with_unicode_folding(|name| folding::is_stored_in_lower_case(context, name))?;
     let parsed = folded.as_ref().unwrap_or(parsed);
     let forbids_early_calls = Cell::new(false);

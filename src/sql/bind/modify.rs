@@ -23,7 +23,7 @@ use crate::{
         parse::markers,
         plan::{
             JoinKind, SortKey, SubplanKind, SubplanRuns,
-            expressions::{RoutineCalls, any, column, columns_of, compares_typed_rows, conjuncts, needs_coordinator},
+            expressions::{RoutineCalls, any, column, columns_of, conjuncts, needs_coordinator},
             logical::{BoundSubplan, Logical},
             write::ChangeSource,
         },
@@ -327,7 +327,6 @@ impl Binder<'_> {
         matches!(change.rows, Logical::Scan { .. })
             && !self.always_needs_pipeline(target)
             && !change.expressions().any(needs_coordinator)
-            && (self.context.statistics.has_bound_definitions() || !change.expressions().any(compares_typed_rows))
             && !self.may_write(change.expressions())
             && is_local_change(table, event)
             && !is_under_cursor

@@ -52,10 +52,10 @@ const FLOAT_SOURCES: [&str; 12] =
 /// The `application_name` of automatic rebuilds. The names of their copies end with it.
 pub const REBUILDER: &str = "distdb_rebuild";
 
-/// The revision of the functions that all nodes have.
+/// The revision of the functions that all nodes have. Release 0.4 has revision 1.
 pub fn common_revision(is_enabled: impl Fn(Feature) -> bool) -> u16 {
-    let features = [Feature::CorrectedKeys, Feature::CorrectedResults, Feature::ExactChanges];
-    features.into_iter().take_while(|it| is_enabled(*it)).count() as u16
+    let features = [Feature::CorrectedResults, Feature::ExactChanges];
+    1 + features.into_iter().take_while(|it| is_enabled(*it)).count() as u16
 }
 
 /// Whether that is the revision of this node.
@@ -63,14 +63,14 @@ pub fn are_all_upgraded(is_enabled: impl Fn(Feature) -> bool) -> bool {
     common_revision(is_enabled) == KEY_REVISION
 }
 
-/// Why an index is outdated, if it is. `are_zones_recorded` says whether the cluster has the feature `bound_definitions`.
-pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorded: bool) -> Option<Outdated> {
+/// Why an index is outdated, if it is.
+pub fn reason(catalog: &Catalog, table: &Table, index: &Index) -> Option<Outdated> {
     if entry_sql(table, index).next().is_none() || !index.is_maintained() || table.id.is_temporary() {
         return None;
     }
     match index.zone_rules.as_deref() {
         Some(rules) if rules.release == MIXED_RELEASES => Some(Outdated::MixedZones),
-        _ if has_other_rules(catalog, index, are_zones_recorded) => Some(Outdated::OtherZones),
+        _ if has_other_rules(catalog, index) => Some(Outdated::OtherZones),
         Some(rules) if rules.revision >= KEY_REVISION => None,
         rules => {
             let revision = rules.map_or(0, |it| it.revision);
@@ -84,16 +84,11 @@ pub fn reason(catalog: &Catalog, table: &Table, index: &Index, are_zones_recorde
     }
 }
 
-/// The same for a statement that is being bound.
-pub fn reason_in(context: &BindContext<'_>, table: &Table, index: &Index) -> Option<Outdated> {
-    reason(context.catalog, table, index, context.statistics.has_bound_definitions())
-}
-
 /// Whether an index is outdated, and only a rebuild can end that. Other DDL, such as dropping an extension, can end the suspicion
 /// that it uses a corrected built-in function.
 pub(super) fn needs_rebuild(context: &BindContext<'_>, table: &Table, index: &Index) -> bool {
     let has_old_calls = || calls_routines(index) && index.zone_rules.as_ref().is_none_or(|rules| rules.revision == 0);
-    reason_in(context, table, index).is_some_and(|reason| reason != Outdated::Corrected || has_old_calls())
+    reason(context.catalog, table, index).is_some_and(|reason| reason != Outdated::Corrected || has_old_calls())
 }
 
 /// Whether an index may turn a float into text or JSON, whose digits revision 3 has corrected. Those conversions follow

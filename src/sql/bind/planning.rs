@@ -103,7 +103,7 @@ impl Statistics for WithCatalog<'_> {
     }
 
     fn index_sql(&self, table: &Table, index: &Index) -> Option<Vec<Expr>> {
-        if outdated_indexes::reason_in(self.bind, table, index).is_some() {
+        if outdated_indexes::reason(self.bind.catalog, table, index).is_some() {
             return None;
         }
         // They are only compared with the expressions of the statement.

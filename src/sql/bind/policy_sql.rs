@@ -36,7 +36,7 @@ pub fn store_condition(text: &str, table: &Arc<Table>, context: &BindContext<'_>
         binder.refuse_parameters()?;
         let meanings = binder.lookup.take_meanings();
         require_schemas(&meanings, context)?;
-        Ok(complete(text, meanings, context))
+        Ok(complete(text, meanings))
     });
     stored.map_err(Error::without_position)
 }

@@ -103,10 +103,9 @@ impl<'a> Binder<'a> {
         let types: Vec<DataType> = arguments.iter().map(|(argument, _)| argument.data_type()).collect();
         let given = Arguments { types: &types, names, variadic };
         let has_built_in = schema.is_none() && (function::exists(name) || expr::aggregate::exists(name));
-        // Applications have defined functions such as `uuidv7` themselves, and go on calling those.
         let built_in = function::resolve(name, &types)
             .ok()
-            .filter(|it| has_built_in && it.function.implementation().feature.is_none());
+            .filter(|it| has_built_in && !it.function.implementation().is_overridable);
         let (built_in, has_built_in) = (
             built_in.map(|found| found.arguments),
             has_built_in || schema.is_none() && crate::sql::parse::sql_json::is_plain_form(name),

@@ -23,7 +23,7 @@ use sqlparser::{ast, tokenizer::Span};
 /// Checks the default of a parameter, and records what its names mean.
 pub fn store_default(text: &str, to: DataType, context: &BindContext<'_>) -> Result<StoredSql> {
     let (_, meanings) = context.state.unevaluated(|| default(text, to, Lookup::recording(), context))?;
-    Ok(if context.statistics.has_bound_definitions() { StoredSql::new(text, meanings) } else { StoredSql::from(text) })
+    Ok(StoredSql::new(text, meanings))
 }
 
 /// The default of a parameter, in its type. A polymorphic one keeps the type of its expression.

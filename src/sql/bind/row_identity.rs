@@ -150,7 +150,7 @@ pub(super) fn with_row_identity(
     if !is_wanted || table.is_multi() {
         return Ok((plan, namespace));
     }
-    let is_key = binder.row_identity.is_key || binder.context.statistics.require_recent_sql().is_err();
+    let is_key = binder.row_identity.is_key;
     let column = match key_column(table) {
         Some(column) if is_key => column,
         Some(column) if is_integer(&column.expression) => {

@@ -97,7 +97,6 @@ pub(super) fn is_json(
     is_unique: bool,
     scope: Scope<'_>,
 ) -> Result<Expr> {
-    binder.context.statistics.require_recent_sql()?;
     let bound = binder.expression(tree, scope)?;
     let text = json_text(binder, bound, TEXT, tree.start())?;
     call(standard::IS_JSON, vec![text, literal(Value::text(kind), TypeKind::Text), flag(is_unique)], BOOL)
@@ -164,7 +163,6 @@ pub(super) fn sql_json(
 }
 
 fn json_call(binder: &mut Binder<'_>, name: &str, mut clauses: Clauses<'_>, span: Span) -> Result<Expr> {
-    binder.context.statistics.require_recent_sql()?;
     if let Some(misfit) = clauses.misfit(name) {
         let state = if name == "json_object" && clauses.pairs == 0 {
             SqlState::UNDEFINED_FUNCTION

@@ -160,7 +160,7 @@ pub fn completed_query(stored: &StoredSql, context: &BindContext<'_>) -> Result<
     parse::with_query(stored.text(), |tree, source| {
         let mut binder = Binder::with_lookup(context, source, Lookup::completing(stored));
         binder.described(tree)?;
-        Ok(complete(stored.text(), binder.lookup.take_meanings(), context))
+        Ok(complete(stored.text(), binder.lookup.take_meanings()))
     })
 }
 
@@ -174,13 +174,13 @@ pub fn completed_expression(
     parse::with_expression(stored.text(), |tree, source| {
         let mut binder = Binder::with_lookup(context, source, Lookup::completing(stored));
         context.state.unevaluated(|| binder.over_row(tree, row, Some(to)))?;
-        Ok(complete(stored.text(), binder.lookup.take_meanings(), context))
+        Ok(complete(stored.text(), binder.lookup.take_meanings()))
     })
 }
 
 /// A text without names stays a plain string.
-pub(super) fn complete(text: &str, meanings: Meanings, context: &BindContext<'_>) -> StoredSql {
-    let is_complete = context.statistics.has_bound_definitions() && meanings != Meanings::default();
+pub(super) fn complete(text: &str, meanings: Meanings) -> StoredSql {
+    let is_complete = meanings != Meanings::default();
     StoredSql::new(text, Meanings { is_complete, ..meanings })
 }
 
@@ -200,7 +200,7 @@ pub fn store_query(text: &str, context: &BindContext<'_>) -> Result<(StoredSql, 
         let fields = binder.described(tree)?;
         let meanings = binder.lookup.take_meanings();
         require_schemas(&meanings, context)?;
-        Ok((complete(text, meanings, context), fields))
+        Ok((complete(text, meanings), fields))
     });
     stored.map_err(Error::without_position)
 }
@@ -276,7 +276,7 @@ fn store(
         }
         let mut meanings = binder.lookup.take_meanings();
         meanings.row = named_columns(row, &bound, text);
-        Ok(complete(text, meanings, context))
+        Ok(complete(text, meanings))
     });
     let stored = stored.map_err(Error::without_position)?;
     // What every later statement will get, which has no literal left that depends on the session.

@@ -106,7 +106,6 @@ impl Binder<'_> {
             }));
         }
         if name == "casefold" && arguments.len() == 1 {
-            self.context.statistics.require_recent_sql()?;
             return self.call_bound("lower", arguments, span).and_then(|lower| case_folding(self, lower));
         }
         if crate::sql::parse::sql_json::is_plain_form(name) {

@@ -1,8 +1,7 @@
 //! Binds what the write pipeline needs of a table: its stored SQL, and queries for the rows with given keys.
 
 use super::{
-    BindContext, Binder,
-    outdated_indexes::reason_in,
+    BindContext, Binder, outdated_indexes,
     planning::{WithCatalog, plan_lookup, plan_query},
     stored::Row,
 };
@@ -304,7 +303,11 @@ impl Binder<'_> {
             generated: generated.map(|values| (computed().map(|(position, ..)| position).collect(), values)),
             checks: checks.map(|conditions| (sorted.iter().map(|check| check.name.clone()).collect(), conditions)),
             index_values: stored_program(context, || super::new_values::written_index_values(table, context))?,
-            outdated: table.indexes.iter().filter_map(|it| Some((it.id, reason_in(context, table, it)?))).collect(),
+            outdated: table
+                .indexes
+                .iter()
+                .filter_map(|it| Some((it.id, outdated_indexes::reason(context.catalog, table, it)?)))
+                .collect(),
             triggers,
         })
     }

@@ -3,7 +3,6 @@
 use super::placement;
 use crate::{
     base::{
-        features::Feature,
         sqlstate::SqlState,
         types::{DataType, KINDS, TypeKind},
     },
@@ -30,15 +29,6 @@ impl Relation {
     /// Whether it shows password verifiers, or values of every table.
     pub fn is_for_superusers(&self) -> bool {
         matches!(self.name, "pg_authid" | "pg_shadow" | "pg_statistic" | "pg_statistic_ext_data")
-    }
-
-    /// The feature without which some node may lack it, and so could not run a view or routine that names it.
-    pub(crate) fn feature(&self) -> Option<Feature> {
-        match self.name {
-            "index_conversions" => Some(Feature::AutoPartitioning),
-            "replication_slots" => Some(Feature::ChangeStreams),
-            _ => None,
-        }
     }
 
     /// Whether PostgreSQL stores it as a table.

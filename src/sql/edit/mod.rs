@@ -223,7 +223,7 @@ impl<'a> Editor<'a> {
 
     /// The type of a name.
     pub fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
-        self.session.known_type(self.finder().declared_type(tree)?)
+        self.finder().declared_type(tree)
     }
 }
 

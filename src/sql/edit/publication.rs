@@ -3,7 +3,6 @@
 use super::{CatalogEdit, Editor};
 use crate::{
     base::{
-        features::Feature,
         fiber,
         ids::{ColumnId, RoleId, SchemaId},
         sqlstate::SqlState,
@@ -42,7 +41,6 @@ impl CatalogEdit for DefinePublication {
     }
 
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
-        edit.session().statistics.require_feature(Feature::ChangeStreams)?;
         let old = self.subject(edit)?;
         let mut new = old.clone();
         set_options(&mut new, &self.options)?;

@@ -29,7 +29,6 @@ impl CatalogEdit for CreateStatistics {
     }
 
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
-        edit.session().statistics.require_recent_sql()?;
         let mut table = Table::clone(&*edit.table(&self.table)?);
         edit.require_owner(Object::Table(table.id))?;
         edit.require_changeable(table.id.0)?;

@@ -3,7 +3,6 @@
 use super::{CatalogEdit, Editor, MISSING_TEMPORARY_SCHEMA, dependent_indexes};
 use crate::{
     base::{
-        features::Feature,
         ids::SchemaId,
         search::{language::Language, tokens::KINDS},
         sqlstate::SqlState,
@@ -32,7 +31,6 @@ impl CatalogEdit for CreateSearchObject {
     }
 
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
-        edit.session().statistics.require_feature(Feature::TextSearch)?;
         let schema = edit.creation_schema(&self.name, false)?;
         if schema == MISSING_TEMPORARY_SCHEMA || edit.catalog.is_temporary(schema) {
             return Err(Error::unsupported("a temporary text search object").with_hint("Name another schema."));

@@ -176,10 +176,6 @@ impl Rewriter<'_> {
             (_, "fetch", _) if !self.output.is_empty() => return self.fetch(),
             ("from" | "join" | "lateral" | ",", "xmltable", "(") => return Err(Error::unsupported("XMLTABLE")),
             ("from" | "join" | "lateral" | "using" | "," | "(", "json_table", "(") => return self.json_table(),
-            (_, "at", "local") => {
-                self.source.note_recent_spelling();
-                self.pass();
-            }
             (_, "join", _) => return self.join(),
             (_, "on" | "using", _) => self.join_condition(),
             _ => self.pass(),

@@ -21,8 +21,6 @@ pub struct Source {
     pub(in crate::sql) variables: Variables,
     /// Set by the parser, which shares the source with the statements before.
     names_row_identity: AtomicBool,
-    /// It has a spelling of PostgreSQL 16 or later that leaves no trace in the tree. Older nodes could not read it as stored SQL.
-    has_recent_spelling: AtomicBool,
 }
 
 impl Source {
@@ -35,7 +33,6 @@ impl Source {
             unicode_folded: BTreeSet::new(),
             variables: Variables::default(),
             names_row_identity: AtomicBool::new(false),
-            has_recent_spelling: AtomicBool::new(false),
         }
     }
 
@@ -48,14 +45,6 @@ impl Source {
 
     pub(in crate::sql) fn names_row_identity(&self) -> bool {
         self.names_row_identity.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn note_recent_spelling(&self) {
-        self.has_recent_spelling.store(true, Ordering::Relaxed);
-    }
-
-    pub(in crate::sql) fn has_recent_spelling(&self) -> bool {
-        self.has_recent_spelling.load(Ordering::Relaxed)
     }
 
     pub fn text(&self) -> &str {

@@ -106,7 +106,7 @@ fn token(source: &Source, lexeme: &Lexeme<'_>, scanner: &mut Scanner<'_>) -> Res
         Kind::QuotedName => quoted(strings::name(text)?),
         Kind::UnicodeName => quoted(unicode(source, &strings::name(text)?, scanner)?),
         Kind::Number => {
-            let decimal = crate::base::text::digits::to_decimal(text).inspect(|_| source.note_recent_spelling());
+            let decimal = crate::base::text::digits::to_decimal(text);
             Token::Number(decimal.unwrap_or_else(|| text.to_owned()), false)
         }
         Kind::String(quoting) => {

@@ -228,7 +228,6 @@ fn declared_type(edit: &Editor<'_>, written: &WrittenType) -> Result<DeclaredTyp
             DeclaredType { data_type: column.data_type, domain: column.domain }
         }
     };
-    edit.session().known_type(declared)?;
     Ok(if declared.domain.is_some() { declared } else { declared.data_type.bare().into() })
 }
 
@@ -352,10 +351,9 @@ fn check_shadowing(edit: &mut Editor<'_>, names: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Records what the names of a SQL-standard body mean, if all nodes can read that.
+/// Records what the names of a SQL-standard body mean.
 fn with_meanings(edit: &Editor<'_>, routine: Routine) -> Result<Routine> {
-    let is_enabled = edit.session().statistics.has_bound_definitions();
-    let Some(types) = body::input_types(&routine).filter(|_| is_enabled) else { return Ok(routine) };
+    let Some(types) = body::input_types(&routine) else { return Ok(routine) };
     let Some(meanings) = routine_sql::record_body(&body::statements(&routine)?, &types, &edit.bind())? else {
         return Ok(routine);
     };

@@ -2,7 +2,6 @@
 
 use crate::{
     base::{
-        features::Feature,
         ids::{ColumnId, KeyspaceId, StorageId, TableId},
         sqlstate::SqlState,
         types::{DataType, TypeKind},
@@ -136,7 +135,6 @@ impl CreateTrigger {
         if let Some((oid, _)) = full_text::trigger::FUNCTIONS.into_iter().find(|(_, known)| *known == name.name)
             && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog")
         {
-            edit.session().statistics.require_feature(Feature::TextSearch)?;
             return full_text::trigger::check(&self.trigger).map(|()| oid);
         }
         let mut named =
@@ -144,7 +142,6 @@ impl CreateTrigger {
         let Some(function) = named.find(|routine| routine.inputs().next().is_none()) else {
             // Applications have had to define it themselves, and keep theirs.
             if name.name == redundant_updates::NAME && name.schema.as_deref().is_none_or(|it| it == "pg_catalog") {
-                edit.session().statistics.require_recent_sql()?;
                 return redundant_updates::check(&self.trigger).map(|()| redundant_updates::OID);
             }
             return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}() does not exist")));

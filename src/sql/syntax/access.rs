@@ -68,21 +68,6 @@ impl AccessStatement {
         }
     }
 
-    /// Whether it may store something that needs the feature `recent_sql`.
-    pub fn needs_recent_sql(&self) -> bool {
-        match self {
-            AccessStatement::Membership(change) => {
-                change.options.inherit.is_some()
-                    || change.options.set == Some(false)
-                    || change.roles.contains(&RoleName::Named("pg_maintain".into()))
-            }
-            AccessStatement::Privileges { change, .. } | AccessStatement::DefaultPrivileges { change, .. } => {
-                change.privileges.is_some_and(|it| it.contains(Privileges::MAINTAIN))
-            }
-            _ => false,
-        }
-    }
-
     /// Whether it grants or revokes something.
     pub fn changes_grants(&self) -> bool {
         use AccessStatement as A;

@@ -6,7 +6,7 @@
 use super::{
     PG_CATALOG_OID, Viewer,
     class::{self, Class, Source},
-    constraints, definitions, functions, privileges, relations, routines,
+    definitions, functions, privileges, relations, routines,
 };
 use crate::{
     base::{
@@ -36,27 +36,12 @@ pub enum Part {
 }
 
 /// CREATE INDEX, as `pg_get_indexdef` gives it; with a number only that column of it, without its order.
-pub fn index_definition(context: &Context, oid: u32, column: usize) -> Option<String> {
-    printed_index(&Viewer::of(context), oid, column, false)?.ok()
-}
-
 pub(crate) fn printed_index(viewer: &Viewer<'_>, oid: u32, column: usize, pretty: bool) -> Option<Result<String>> {
     let Source::Index(table, index) = class::find(viewer, oid)?.source else { return None };
     Some(match column.checked_sub(1) {
         None => definitions::index(viewer, table, &index, pretty),
         Some(place) => definitions::index_column(viewer, table, &index, place, pretty),
     })
-}
-
-/// A constraint as ALTER TABLE … ADD CONSTRAINT takes it.
-pub fn constraint_definition(context: &Context, oid: u32) -> Option<String> {
-    let viewer = Viewer::of(context);
-    definitions::constraint(&viewer, &constraints::find(&viewer, oid)?, false).ok()
-}
-
-/// The oid of a relation by its name as SQL writes it.
-pub fn relation_oid(context: &Context, written: &str) -> Option<u32> {
-    reg::relation(Viewer::of(context).names(), written).ok()
 }
 
 /// Whether a relation is found by its name alone: its schema is in the search path, and none before it has the name too.

@@ -124,7 +124,8 @@ fn objects_are_described() {
     let context = Context { session: facts.into(), ..Context::default() };
     let index = |name: &str| table.indexes.iter().find(|index| index.name == name).unwrap().oid;
     let primary = table.primary_key.as_ref().unwrap().oid;
-    let definition = |oid, column| describe::index_definition(&context, oid, column);
+    let viewer = super::Viewer::of(&context);
+    let definition = |oid, column| describe::printed_index(&viewer, oid, column, false).map(Result::unwrap);
     let whole = "CREATE UNIQUE INDEX t_pkey ON public.t USING btree (a, \"B\")";
     assert_eq!(definition(primary, 0).as_deref(), Some(whole));
     let whole = "CREATE INDEX i ON public.t USING btree (c DESC, a NULLS FIRST)";
@@ -132,15 +133,15 @@ fn objects_are_described() {
     assert_eq!(definition(primary, 2).as_deref(), Some("\"B\""));
     assert_eq!(definition(primary, 3).as_deref(), Some(""));
     assert_eq!(definition(table.id.0, 0), None);
-    let constraints: Vec<_> = constraints::of_table(&table).iter().map(|it| it.oid).collect();
-    let constraints: Vec<_> =
-        constraints.iter().filter_map(|&oid| describe::constraint_definition(&context, oid)).collect();
+    let constraint = |oid| super::definitions::constraint(&viewer, &constraints::find(&viewer, oid)?, false).ok();
+    let constraints: Vec<_> = constraints::of_table(&table).iter().filter_map(|it| constraint(it.oid)).collect();
     assert_eq!(constraints, ["PRIMARY KEY (a, \"B\")", "UNIQUE (c)"]);
-    assert_eq!(describe::relation_oid(&context, "PUBLIC.t"), Some(table.id.0));
-    assert_eq!(describe::relation_oid(&context, "t_pkey"), Some(primary));
-    assert_eq!(describe::relation_oid(&context, "pg_class"), Some(1259));
-    assert_eq!(describe::relation_oid(&context, "a.b.t"), None);
-    assert_eq!(describe::relation_oid(&context, ""), None);
+    let relation_oid = |written| crate::sql::resolve::reg::relation(viewer.names(), written).ok();
+    assert_eq!(relation_oid("PUBLIC.t"), Some(table.id.0));
+    assert_eq!(relation_oid("t_pkey"), Some(primary));
+    assert_eq!(relation_oid("pg_class"), Some(1259));
+    assert_eq!(relation_oid("a.b.t"), None);
+    assert_eq!(relation_oid(""), None);
     assert_eq!(describe::relation_bytes(&context, table.id.0, describe::Part::All), Some(0));
     assert_eq!(describe::relation_bytes(&context, 7, describe::Part::All), None);
     let lower = functions::built_in().find(|it| it.name() == "split_part").unwrap().oid;

@@ -51,7 +51,7 @@ scripts!(
 );
 
 #[test]
-fn older_nodes_get_no_newer_bounds() {
+fn nulls_alternatives_rows_and_ranges_become_bounds_of_indexes() {
     let mut world = World::new();
     world.run("CREATE TABLE t (k int PRIMARY KEY, a int, b int, c text, ids int[], g int, h int)");
     for index in ["ta ON t (a)", "tb ON t (b, a)", "tg ON t (g, h)"] {
@@ -68,30 +68,8 @@ fn older_nodes_get_no_newer_bounds() {
         "SELECT t.c FROM t one JOIN t ON t.k BETWEEN one.a AND one.b WHERE one.k = 1",
         "SELECT t.c FROM t one JOIN t ON t.k = ANY (one.ids) WHERE one.k = 1",
     ] {
-        for has_older_nodes in [false, true] {
-            world.known.has_older_nodes = has_older_nodes;
-            let plan = world.run(query);
-            assert!(plan.contains("Scan") && plan.contains("Seq Scan") == has_older_nodes, "{query}\n{plan}");
-        }
-    }
-}
-
-#[test]
-fn older_nodes_compare_no_rows_with_jsonb_fields() {
-    let mut world = World::new();
-    world.run("CREATE TABLE docs (k int PRIMARY KEY, doc jsonb)");
-    for (query, step) in [
-        ("SELECT k FROM docs ORDER BY ROW(doc, k)", "Sort Key"),
-        ("SELECT k FROM docs ORDER BY ROW(doc, k) LIMIT 5", "Sort Key"),
-        ("SELECT count(*) FROM (SELECT ROW(doc, k) AS r FROM docs) d GROUP BY r", "Group Key"),
-        ("SELECT k FROM docs WHERE ARRAY[ROW(doc)] < ARRAY[ROW('30'::jsonb)]", "Filter"),
-    ] {
-        for has_older_nodes in [false, true] {
-            world.known.has_older_nodes = has_older_nodes;
-            let plan = world.run(query);
-            let (_, fragment) = plan.split_once("Gather").unwrap();
-            assert!(plan.contains(step) && fragment.contains(step) != has_older_nodes, "{plan}");
-        }
+        let plan = world.run(query);
+        assert!(plan.contains("Scan") && !plan.contains("Seq Scan"), "{query}\n{plan}");
     }
 }
 

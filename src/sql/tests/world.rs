@@ -9,10 +9,7 @@ use crate::sql::{
     syntax::table_change::AlterTable,
 };
 use crate::{
-    base::{
-        features::Feature,
-        ids::{ColumnId, IndexId, KeyspaceId, TableId, TabletId},
-    },
+    base::ids::{ColumnId, IndexId, KeyspaceId, TableId, TabletId},
     catalog::{
         Catalog, Column, ColumnStatistics, Index, IndexColumn, Keyspace, Partition, Partitioner, Partitioning,
         Placement, PrimaryKey, SQL_KEYSPACE, Table, TableStatistics,
@@ -24,14 +21,9 @@ use std::{collections::BTreeMap, fmt::Write};
 #[derive(Default)]
 pub struct Known {
     tables: BTreeMap<TableId, TableStatistics>,
-    pub has_older_nodes: bool,
 }
 
 impl Statistics for Known {
-    fn is_enabled(&self, feature: Feature) -> bool {
-        !(self.has_older_nodes && matches!(feature, Feature::BoundDefinitions | Feature::IndexPlans))
-    }
-
     fn rows(&self, table: &Table) -> Option<f64> {
         self.tables.get(&table.id).map(|found| found.rows)
     }

@@ -108,10 +108,6 @@ impl AlterComposite {
             AttributeChange::Rename { from, to } => {
                 let position = existing(&fields, from)?;
                 free(&fields, to)?;
-                // Older nodes select fields by name.
-                if !edit.session().statistics.has_bound_definitions() {
-                    require_unnamed(edit, &found, position)?;
-                }
                 fields[position].name.clone_from(to);
             }
         }

@@ -12,7 +12,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         ids::{SchemaId, TableId},
         sqlstate::SqlState,
         types::{DataType, DeclaredType},
@@ -28,9 +27,6 @@ impl WrittenType {
         require_usage(&edit.catalog, edit.role(), declared)?;
         if let Some(name) = &self.collation {
             require_collatable(declared.data_type)?;
-            if declared.data_type.kind.is_citext() {
-                edit.session().statistics.require_feature(Feature::CorrectedKeys)?;
-            }
             declared.data_type = collated(declared.data_type, collations::find(edit, name)?)?;
         }
         Ok(declared)

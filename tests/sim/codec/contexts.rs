@@ -44,7 +44,7 @@ fn a_context_takes_along_what_the_plan_reads() {
     let mut working = (*catalog).clone();
     working.advance();
     let changed = FragmentRequest { context: context(&Arc::new(working.clone())), ..here.clone() };
-    let changed = FragmentRequest { plan: calling("ToRegclass"), ..changed };
+    let changed = FragmentRequest { plan: calling("TableIsVisible"), ..changed };
     assert_eq!(*through(&changed, &catalog).unwrap().context.session.catalog, working);
     let mut bytes = Vec::new();
     encode(&changed, Some(&Arc::new(working)), &mut bytes).unwrap();

@@ -27,11 +27,9 @@ fn the_plans_of_the_golden_scripts_arrive_as_they_are_sent() {
     let scripts: Vec<String> = texts.filter(|text| text.contains("\n----\n")).collect();
     assert!(scripts.len() >= 14, "only {} scripts", scripts.len());
     for script in &scripts {
-        for has_older_nodes in [false, true] {
-            let mut world = World::new();
-            (world.check, world.known.has_older_nodes) = (travels, has_older_nodes);
-            world.run_script(script);
-        }
+        let mut world = World::new();
+        world.check = travels;
+        world.run_script(script);
     }
 }
 

@@ -13,7 +13,6 @@ use super::locking::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         hash::{HashMap, HashSet},
         lock_mode::{LockWait, RowLockMode},
         sqlstate::SqlState,
@@ -80,9 +79,6 @@ impl Attempt {
 
 /// Serves the host call.
 pub(super) async fn lock(execution: &mut Execution<'_>, batch: &LockBatch) -> Result<Verdicts> {
-    if !execution.connection.core.shard.router().is_enabled(Feature::LockBatches) {
-        return Ok(Verdicts { is_next_alone: true, ..Verdicts::default() });
-    }
     let mut tables = Vec::with_capacity(batch.keys.len());
     for (clause, _) in &batch.keys {
         tables.push(table_to_lock(execution, clause.table, clause.mode).await?);

@@ -1,7 +1,7 @@
 //! Serves the host calls for the id of the running transaction and the status of any (`kv/outcomes.rs`).
 
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::TransactionId, value::Value},
+    base::{boxed::boxed, ids::TransactionId, value::Value},
     coordinator::execution::Execution,
     error::Result,
     kv::outcomes::{self, OutcomeRow, Status},
@@ -14,8 +14,7 @@ pub async fn serve(execution: &mut Execution<'_>, call: OutcomeCall) -> Result<V
     match call {
         OutcomeCall::Id => {
             // A statement on multi-leader tables alone has no commit, and must work without the system tablet.
-            let is_recorded = execution.state.admission.multi_use() != MultiUse::Only
-                && kv.router().is_enabled(Feature::IntegrityChecks);
+            let is_recorded = execution.state.admission.multi_use() != MultiUse::Only;
             let open = execution.connection.open_transaction();
             let id = open.kv.id();
             if is_recorded && open.pending.outcome.is_none() {

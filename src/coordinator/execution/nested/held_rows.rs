@@ -10,7 +10,6 @@
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{RoleId, TableId, TransactionId},
         write::Write,
     },
@@ -81,8 +80,7 @@ impl HeldRows {
         let Some(kv) = connection.kv() else { return false };
         let (mut written, used) = (self.written.borrow_mut(), (kv.id(), table.id, table.version));
         if written.contains(&used) {
-            return kv.level() != Level::ReadCommitted
-                || connection.core.shard.router().is_enabled(Feature::IntegrityChecks);
+            return true;
         }
         written.retain(|(transaction, other, _)| *transaction == kv.id() && *other != table.id);
         written.push(used);

@@ -1,7 +1,7 @@
 //! The utility statements that need no session, so that functions can run them too.
 
 use crate::{
-    base::{boxed::boxed, features::Feature, lock_mode::LockWait},
+    base::{boxed::boxed, lock_mode::LockWait},
     coordinator::{
         execution::{Execution, host::locking::notify},
         state::transaction::notifications::Action,
@@ -23,7 +23,6 @@ pub async fn run(execution: &mut Execution<'_>, utility: &Utility) -> Result<boo
             execution.connection.settings.reset_all();
         }
         Utility::Lock { tables, mode, no_wait } => {
-            execution.connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
             let wait = if *no_wait { LockWait::NoWait } else { LockWait::Wait };
             for table in tables {
                 execution.connection.begin_statement();

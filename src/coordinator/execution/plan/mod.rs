@@ -41,7 +41,7 @@ use crate::{
         parse::Parsed,
         plan::{
             Field, MultiUse, Statement,
-            statistics::{ExchangeMode, Parallelism, Statistics},
+            statistics::{Parallelism, Statistics},
         },
     },
 };
@@ -486,9 +486,8 @@ impl Statistics for Known<'_> {
 
     fn parallelism(&self) -> Parallelism {
         let shard = &self.connection.core.shard;
-        let is_enabled = shard.router().is_enabled(Feature::BatchedCalls);
         let workers = shard.fragments().workers().len();
-        let mode = if is_enabled { self.connection.settings.planner().exchange_mode() } else { ExchangeMode::Off };
+        let mode = self.connection.settings.planner().exchange_mode();
         let tablets_per_core =
             if workers > self.cores { tablet_count::wanted_per_core(&shard.router().topology()) } else { 1 };
         Parallelism { mode, workers, tablets_per_core, has_network: workers > self.cores }

@@ -8,7 +8,6 @@ use super::{Flow, Mode, Pages, Read, Run, Stop};
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{IndexId, Seat, TabletId},
         join::try_join_all,
         key::{PREFIX_BYTES, successor},
@@ -69,9 +68,7 @@ impl<'a> Probes<'a> {
         let layout = Layout::of(run.catalog, table, index).ok_or(Stop::Declined)?;
         let mut call = Probe::new(run.view.of_table(table), table.storage, index, limit as u32);
         call.must_be_latest = matches!(run.mode, Mode::Latest { .. });
-        call.wants_rows = source.covered.is_none()
-            && index != IndexId::PRIMARY
-            && (!table.is_placed_by_own_columns(index) || run.shard.router().is_enabled(Feature::RangeProbes));
+        call.wants_rows = source.covered.is_none() && index != IndexId::PRIMARY;
         Ok(Probes { source, layout, call, homes: Vec::new(), is_page: false, pages: None })
     }
 

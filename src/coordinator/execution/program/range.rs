@@ -10,7 +10,6 @@ use crate::{
     base::{
         batch::Batch,
         boxed::boxed,
-        features::Feature,
         ids::{IndexId, TabletId},
         limits::BATCH_ROWS,
         position::Intervals,
@@ -47,7 +46,7 @@ pub(super) async fn read<'a>(
         probes.double_limit();
     }
     let wanted = probes.call.limit as usize;
-    let in_turn = route(run, &mut probes, range, arguments).ok_or(Stop::Declined)?;
+    let in_turn = route(&mut probes, range, arguments).ok_or(Stop::Declined)?;
     probes.name_columns();
     if run.shard.router().has_other_nodes() {
         fit_to_cluster(run, &mut probes, range, in_turn.len());
@@ -80,12 +79,11 @@ fn looks_up_rows(source: &Source) -> bool {
 }
 
 /// Gives a read its ranges, and its tablets if they are asked at the same time. Else it returns the partitions to ask in turn.
-fn route(run: &Run<'_>, probes: &mut Probes<'_>, range: &RangeRead, arguments: Arguments<'_>) -> Option<Range<usize>> {
+fn route(probes: &mut Probes<'_>, range: &RangeRead, arguments: Arguments<'_>) -> Option<Range<usize>> {
     let keyspace = probes.layout.entries;
     let (one, several);
     let all: &[(KeyBounds, Arguments<'_>)] = if range.has_list() {
-        let values_max = if run.shard.router().is_enabled(Feature::RangeProbes) { RANGES_MAX } else { 1 };
-        several = range.listed(arguments, values_max)?;
+        several = range.listed(arguments, RANGES_MAX)?;
         &several
     } else {
         one = [(range.bounds(arguments)?, arguments)];

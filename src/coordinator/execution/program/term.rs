@@ -11,7 +11,6 @@ use crate::{
     base::{
         batch::{Batch, value_bytes},
         boxed::boxed,
-        features::Feature,
         limits::{BATCH_ROWS, SHORT_BATCH_BYTES},
         value::Value,
     },
@@ -54,7 +53,6 @@ pub fn compile(plan: &Node, slot: usize, parent: &Parent, shard: &Shard) -> Opti
         parent.clock.is_none()
             && parent.followers.is_none()
             && ROW_PROGRAM_SWITCHES.iter().all(|name| session.settings.get(*name).is_none_or(|value| value != "off"))
-            && shard.router().is_enabled(Feature::RowPrograms)
             && reads::is_available(shard.kv())
     };
     let term = read::term(plan, slot, &session.catalog).filter(|_| may_run())?;

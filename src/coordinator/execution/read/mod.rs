@@ -14,7 +14,7 @@ use super::{
     query::{gather::Query, reroute},
 };
 use crate::{
-    base::{batch::Batch, boxed::boxed, features::Feature, time::Timestamp, value::Value},
+    base::{batch::Batch, boxed::boxed, time::Timestamp, value::Value},
     coordinator::state::connection::Connection,
     error::{Error, Result},
     kv::{followers::has_followers, reads},
@@ -177,7 +177,6 @@ fn may_read_ranges(execution: &Execution<'_>) -> bool {
         // The tablets look the index up in the committed catalog.
         && connection.catalog_change().is_none()
         && !shard.scratch().budget().has_many_results()
-        && shard.router().is_enabled(Feature::RowPrograms)
         && reads::is_available(shard.kv())
 }
 

@@ -8,7 +8,6 @@ pub mod shared_blocks;
 
 use crate::{
     base::{
-        features::Feature,
         ids::{Seat, ShardId, TableId},
         key,
         lock_mode::LockMode,
@@ -129,10 +128,9 @@ pub async fn next_values(
 /// It takes no claim, so that statements on multi-leader tables can go on while other statements wait for the system tablet.
 async fn renew(core: &Core, sequence: &Sequence, is_for_multi: bool) -> Result<bool> {
     let (shard, id, now) = (&core.shard, sequence.counter(), core.shard.env().now());
-    let records = shard.router().is_enabled(Feature::IntegrityChecks);
-    let is_usable = |block: &Block| block.left > 0 && block.options == sequence.options && block.is_recorded == records;
+    let is_usable = |block: &Block| block.left > 0 && block.options == sequence.options;
     let Some(block) = blocks(shard).unclaimed(id).filter(is_usable) else { return Ok(false) };
-    let counter = if is_for_multi && block.is_recorded {
+    let counter = if is_for_multi {
         let wait = if reaches_majority(shard) { RENEWAL_WAIT } else { Duration::ZERO };
         shard.env().timeout(wait, read(shard, sequence)).await.and_then(Result::ok)
     } else {
@@ -161,9 +159,8 @@ async fn reserve(connection: &Connection, sequence: &Sequence, awaited: Option<u
         return pause(core, cancel).await.map(|()| Reserved::Nothing);
     };
     let (now, previous) = (core.shard.env().now(), blocks(&core.shard).get(id));
-    let records = core.shard.router().is_enabled(Feature::IntegrityChecks);
     // Another task has just reserved one.
-    if previous.is_some_and(|it| it.left > 0 && it.options == sequence.options && it.is_recorded == records) {
+    if previous.is_some_and(|it| it.left > 0 && it.options == sequence.options) {
         return Ok(Reserved::Nothing);
     }
     let (transaction, mut counter) = cancel.race(read(&core.shard, sequence)).await?;
@@ -219,13 +216,11 @@ async fn next_block(
 ) -> Result<Reserved> {
     let (previous, node) = (blocks(&core.shard).get(sequence.counter()), core.shard.router().node());
     let block = Block::reserve(&mut counter, previous, sequence.options, now);
-    let mut block = block.ok_or_else(|| exhausted(sequence))?;
+    let block = block.ok_or_else(|| exhausted(sequence))?;
     if !counter.holders.contains(&node) {
         counter.holders.push(node);
     }
-    if core.shard.router().is_enabled(Feature::IntegrityChecks) {
-        counter.record(node, sequence.generation, &mut block);
-    }
+    counter.record(node, sequence.generation, &block);
     write(core, transaction, sequence, &counter).await?;
     Ok(if claim.install(block) { Reserved::Values(SequenceRun::of(block.value.last_value)) } else { Reserved::Nothing })
 }

@@ -6,7 +6,6 @@
 use super::{await_alter, before_retry, blocks, is_altered_by_other, pause, read, write};
 use crate::{
     base::{
-        features::Feature,
         ids::{NodeId, Seat, ShardId, TableId},
         join::join_all,
         lock_mode::LockMode,
@@ -51,9 +50,7 @@ pub async fn set_value(connection: &Connection, mut sequence: Arc<Sequence>, val
 /// them until the transaction ends.
 pub async fn lock_altered(connection: &mut Connection, before: &Catalog) -> Result<()> {
     let (catalog, core, cancel) = (connection.catalog(), connection.core.clone(), connection.cancel.clone());
-    if !core.shard.router().is_enabled(Feature::IntegrityChecks) {
-        return Ok(());
-    }
+
     let committed = core.shard.catalog();
     for old in before.sequences() {
         let is_altered = |new: &&Arc<Sequence>| (new.generation, new.options) != (old.generation, old.options);
@@ -117,10 +114,7 @@ async fn reset(
             // If the node has reserved a block since the read, the write fails.
             let Some(_claim) = blocks(&core.shard).claim(id) else { return Ok(None) };
             let own = blocks(&core.shard).get(id);
-            let mut new = old.reset(sequence, reset, own, &Released::from([(node, None)]));
-            if !core.shard.router().is_enabled(Feature::IntegrityChecks) {
-                new.skipped.clear();
-            }
+            let new = old.reset(sequence, reset, own, &Released::from([(node, None)]));
             holders.extend(old.holders.iter().map(|holder| (*holder, (sequence.generation, new.epoch))));
             write(core, transaction, sequence, &new).await?;
             blocks(&core.shard).void(id, new.epoch);
@@ -135,7 +129,7 @@ async fn reset(
     };
     holders.remove(&node);
     let mut released = cancel.race(async { Ok(release_all(core, sequence.oid, &ended.old, holders).await) }).await?;
-    if released.is_empty() || !core.shard.router().is_enabled(Feature::IntegrityChecks) {
+    if released.is_empty() {
         return Ok(Ok(ended.new.blocks));
     }
     released.insert(node, None);
@@ -161,15 +155,12 @@ async fn release_all(core: &Core, oid: u32, old: &Counter, holders: BTreeMap<Nod
     let ask = |(node, (generation, epoch), has_lease): (NodeId, (u64, u64), bool)| {
         Box::pin(async move {
             let (seat, lease_end) = (Seat { node, core: ShardId(0) }, env.now() + LEASE + LEASE_MARGIN);
-            let answer = match router.is_enabled(Feature::IntegrityChecks) {
-                _ if !has_lease && !router.topology().members.contains_key(&node) => Some(None),
-                _ if !has_lease && !router.is_reachable(seat) => None,
-                true => router.call_seat(seat, calls::ReleaseSequenceBlock { oid, generation, epoch }).await.ok(),
-                false => router
-                    .call_seat(seat, calls::VoidSequenceBlock { oid, generation, epoch })
-                    .await
-                    .ok()
-                    .map(|()| None),
+            let answer = if !has_lease && !router.topology().members.contains_key(&node) {
+                Some(None)
+            } else if !has_lease && !router.is_reachable(seat) {
+                None
+            } else {
+                router.call_seat(seat, calls::ReleaseSequenceBlock { oid, generation, epoch }).await.ok()
             };
             if answer.is_none() && has_lease {
                 env.sleep(lease_end.saturating_sub(env.now())).await;

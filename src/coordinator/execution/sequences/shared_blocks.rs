@@ -1,17 +1,14 @@
 //! Ordered sequences in a cluster: all nodes draw from the newest block, wherever it is.
 //!
-//! As a rule the system tablet's leader has that block, and draws for all (`control/sequence_leader.rs`). Where it declines, and
-//! until the feature `sequence_draws` is enabled, the caller does the same steps over the network.
+//! As a rule the system tablet's leader has that block, and draws for all (`control/sequence_leader.rs`). Where it declines,
+//! the caller does the same steps over the network.
 //!
 //! It first reads the counter, and then asks the node that has reserved its version. So it never gets a value of a block that
 //! was replaced before it began, and needs neither leases nor clocks. If that node has no value left, has restarted or does not
 //! answer, the caller reserves the next block, whose values follow all earlier ones.
 
 use crate::{
-    base::{
-        features::Feature,
-        ids::{Seat, ShardId},
-    },
+    base::ids::{Seat, ShardId},
     catalog::{
         sequence::{Sequence, SequenceRun},
         sequence_blocks::Counter,
@@ -33,8 +30,7 @@ pub(crate) fn applies(shard: &Shard, sequence: &Sequence) -> bool {
 /// Up to `wanted` values from the system tablet's leader, which knows only committed definitions.
 pub(crate) async fn draw_at_leader(shard: &Shard, sequence: &Sequence, wanted: u32) -> Result<Option<SequenceRun>> {
     let committed = shard.catalog().sequence(sequence.oid).map(|it| (it.generation, it.options));
-    if committed != Some((sequence.generation, sequence.options)) || !shard.router().is_enabled(Feature::SequenceDraws)
-    {
+    if committed != Some((sequence.generation, sequence.options)) {
         return Ok(None);
     }
     shard.control().draw_sequence(sequence.counter(), wanted).await

@@ -17,12 +17,12 @@ use crate::{
 use std::{cmp::Ordering, sync::Arc};
 
 pub(crate) const ENTRIES: &[Entry] = &[
-    scalar("array_reverse", &[ARRAY], ARRAY, |_, it| Ok(arranged(&it[0], |slices| slices.reverse()))).recent(),
-    scalar("array_sort", &[ARRAY, BOOL, BOOL], ARRAY, sort).optional(2).recent(),
+    scalar("array_reverse", &[ARRAY], ARRAY, |_, it| Ok(arranged(&it[0], |slices| slices.reverse()))).overridable(),
+    scalar("array_sort", &[ARRAY, BOOL, BOOL], ARRAY, sort).optional(2).overridable(),
     scalar("array_shuffle", &[ARRAY], ARRAY, |call, it| Ok(arranged(&it[0], |slices| shuffle(call, slices))))
         .volatile()
-        .recent(),
-    scalar("array_sample", &[ARRAY, INT4], ARRAY, sample).volatile().recent(),
+        .overridable(),
+    scalar("array_sample", &[ARRAY, INT4], ARRAY, sample).volatile().overridable(),
 ];
 
 fn length(array: &Array) -> usize {

@@ -28,7 +28,7 @@ pub const SLICE: Entry = overloaded("Slice", &[], |_, arguments| slice(arguments
 pub const ARRAY_APPEND: Entry = overloaded(
     "ArrayAppend",
     &[
-        overload(284, "array_append", &[ARRAY, ELEMENT], ARRAY).nullable(),
+        overload(282, "array_append", &[ARRAY, ELEMENT], ARRAY).nullable(),
         symbol(137, "||", &[ARRAY, ELEMENT], ARRAY).nullable(),
     ],
     |_, arguments| add_element(&arguments[0], &arguments[1], false),
@@ -37,7 +37,7 @@ pub const ARRAY_APPEND: Entry = overloaded(
 pub const ARRAY_CONCATENATE: Entry = overloaded(
     "ArrayConcatenate",
     &[
-        overload(286, "array_cat", &[ARRAY, ARRAY], ARRAY).nullable(),
+        overload(284, "array_cat", &[ARRAY, ARRAY], ARRAY).nullable(),
         symbol(136, "||", &[ARRAY, ARRAY], ARRAY).nullable(),
     ],
     |_, arguments| concatenate(&arguments[0], &arguments[1]),
@@ -65,17 +65,17 @@ pub(crate) const ENTRIES: &[Entry] = &[
     ARRAY_CONCATENATE,
     overloaded(
         "NullIf",
-        &[overload(273, "nullif", &[COMPATIBLE, COMPATIBLE], COMPATIBLE).nullable()],
+        &[overload(271, "nullif", &[COMPATIBLE, COMPATIBLE], COMPATIBLE).nullable()],
         |call, arguments| {
             let [left, right] = arguments else { return Err(Error::internal("nullif wants two arguments")) };
             let same = !left.is_null() && !right.is_null() && compare(left, right, order_of(call)).is_eq();
             Ok(if same { Value::Null } else { left.clone() })
         },
     ),
-    overloaded("NumNulls", &[overload(274, "num_nulls", &[ANY], INT4).variadic().nullable()], |_, arguments| {
+    overloaded("NumNulls", &[overload(272, "num_nulls", &[ANY], INT4).variadic().nullable()], |_, arguments| {
         Ok(Value::Int4(arguments.iter().filter(|value| value.is_null()).count() as i32))
     }),
-    overloaded("NumNonNulls", &[overload(275, "num_nonnulls", &[ANY], INT4).variadic().nullable()], |_, arguments| {
+    overloaded("NumNonNulls", &[overload(273, "num_nonnulls", &[ANY], INT4).variadic().nullable()], |_, arguments| {
         Ok(Value::Int4(arguments.iter().filter(|value| !value.is_null()).count() as i32))
     }),
     overloaded("ArrayContains", &[symbol(166, "@>", &[ARRAY, ARRAY], BOOL)], |call, arguments| {
@@ -89,78 +89,78 @@ pub(crate) const ENTRIES: &[Entry] = &[
     }),
     overloaded(
         "ArrayPosition",
-        &[overload(276, "array_position", &[ARRAY, ELEMENT, INT4], INT4).optional(1).nullable()],
+        &[overload(274, "array_position", &[ARRAY, ELEMENT, INT4], INT4).optional(1).nullable()],
         |call, arguments| positions(arguments, order_of(call), false),
     ),
     overloaded(
         "ArrayPositions",
-        &[overload(277, "array_positions", &[ARRAY, ELEMENT], INT4_ARRAY).nullable()],
+        &[overload(275, "array_positions", &[ARRAY, ELEMENT], INT4_ARRAY).nullable()],
         |call, arguments| positions(arguments, order_of(call), true),
     ),
-    overloaded("ArrayLength", &[overload(278, "array_length", &[ARRAY, INT4], INT4)], |_, arguments| {
+    overloaded("ArrayLength", &[overload(276, "array_length", &[ARRAY, INT4], INT4)], |_, arguments| {
         Ok(dimension(arguments)?.map_or(Value::Null, |(length, _)| Value::Int4(length as i32)))
     })
     .needs_array_type(),
-    overloaded("ArrayLower", &[overload(280, "array_lower", &[ARRAY, INT4], INT4)], |_, arguments| {
+    overloaded("ArrayLower", &[overload(278, "array_lower", &[ARRAY, INT4], INT4)], |_, arguments| {
         Ok(dimension(arguments)?.map_or(Value::Null, |(_, low)| Value::Int4(low)))
     })
     .needs_array_type(),
-    overloaded("ArrayUpper", &[overload(279, "array_upper", &[ARRAY, INT4], INT4)], |_, arguments| {
+    overloaded("ArrayUpper", &[overload(277, "array_upper", &[ARRAY, INT4], INT4)], |_, arguments| {
         Ok(dimension(arguments)?
             .map_or(Value::Null, |(length, low)| Value::Int4(low.wrapping_add(length as i32).wrapping_sub(1))))
     })
     .needs_array_type(),
-    overloaded("ArrayNdims", &[overload(281, "array_ndims", &[ARRAY], INT4)], |_, arguments| {
+    overloaded("ArrayNdims", &[overload(279, "array_ndims", &[ARRAY], INT4)], |_, arguments| {
         Ok(match array(arguments, 0)?.dimensions.len() {
             0 => Value::Null,
             count => Value::Int4(count as i32),
         })
     })
     .needs_array_type(),
-    overloaded("ArrayDims", &[overload(282, "array_dims", &[ARRAY], TEXT)], |_, arguments| {
+    overloaded("ArrayDims", &[overload(280, "array_dims", &[ARRAY], TEXT)], |_, arguments| {
         Ok(dimensions_text(array(arguments, 0)?))
     })
     .needs_array_type(),
-    overloaded("Cardinality", &[overload(283, "cardinality", &[ARRAY], INT4)], |_, arguments| {
+    overloaded("Cardinality", &[overload(281, "cardinality", &[ARRAY], INT4)], |_, arguments| {
         Ok(Value::Int4(array(arguments, 0)?.values.len() as i32))
     })
     .needs_array_type(),
     overloaded(
         "ArrayPrepend",
         &[
-            overload(285, "array_prepend", &[ELEMENT, ARRAY], ARRAY).nullable(),
+            overload(283, "array_prepend", &[ELEMENT, ARRAY], ARRAY).nullable(),
             symbol(138, "||", &[ELEMENT, ARRAY], ARRAY).nullable(),
         ],
         |_, arguments| add_element(&arguments[1], &arguments[0], true),
     ),
     overloaded(
         "ArrayRemove",
-        &[overload(287, "array_remove", &[ARRAY, ELEMENT], ARRAY).nullable()],
+        &[overload(285, "array_remove", &[ARRAY, ELEMENT], ARRAY).nullable()],
         |call, arguments| remove(arguments, order_of(call)),
     ),
     overloaded(
         "ArrayReplace",
-        &[overload(288, "array_replace", &[ARRAY, ELEMENT, ELEMENT], ARRAY).nullable()],
+        &[overload(286, "array_replace", &[ARRAY, ELEMENT, ELEMENT], ARRAY).nullable()],
         |call, arguments| replace(arguments, order_of(call)),
     ),
     overloaded(
         "ArrayToString",
-        &[overload(289, "array_to_string", &[ARRAY, TEXT, TEXT], TEXT).optional(1).nullable().stable()],
+        &[overload(287, "array_to_string", &[ARRAY, TEXT, TEXT], TEXT).optional(1).nullable().stable()],
         array_to_string,
     )
     .needs_array_type(),
     overloaded(
         "StringToArray",
-        &[overload(290, "string_to_array", &[TEXT, TEXT, TEXT], TEXT_ARRAY).optional(1).nullable()],
+        &[overload(288, "string_to_array", &[TEXT, TEXT, TEXT], TEXT_ARRAY).optional(1).nullable()],
         |_, arguments| string_to_array(arguments),
     ),
     overloaded(
         "ArrayFill",
-        &[overload(291, "array_fill", &[ELEMENT, INT4_ARRAY, INT4_ARRAY], ARRAY).optional(1).nullable()],
+        &[overload(289, "array_fill", &[ELEMENT, INT4_ARRAY, INT4_ARRAY], ARRAY).optional(1).nullable()],
         |_, arguments| fill(arguments),
     )
     .needs_array_type(),
-    overloaded("TrimArray", &[overload(292, "trim_array", &[ARRAY, INT4], ARRAY)], |_, arguments| trim(arguments))
+    overloaded("TrimArray", &[overload(290, "trim_array", &[ARRAY, INT4], ARRAY)], |_, arguments| trim(arguments))
         .needs_array_type(),
 ];
 

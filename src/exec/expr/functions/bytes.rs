@@ -25,8 +25,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded("HashTextExtended", &[overload(115, "hashtextextended", &[TEXT, INT8], INT8)], |_, arguments| {
         Ok(Value::Int8(hash(text(arguments, 0)?.as_bytes(), integer(arguments, 1)? as u64) as i64))
     }),
-    scalar("hashint4", &[INT4], INT4, hash_integer).recent(),
-    scalar("hashint8", &[INT8], INT4, hash_integer).recent(),
+    scalar("hashint4", &[INT4], INT4, hash_integer).overridable(),
+    scalar("hashint8", &[INT8], INT4, hash_integer).overridable(),
     overloaded("Md5", &[overload(116, "md5", &[TEXT], TEXT), overload(117, "md5", &[BYTEA], TEXT)], |_, arguments| {
         Ok(Value::text(hexadecimal(&digest::<md5::Md5>(raw(arguments)?))))
     }),

@@ -11,13 +11,13 @@ use crate::{
 };
 
 pub(crate) const ENTRIES: &[Entry] = &[
-    scalar("to_bin", &[INT4], TEXT, |_, it| Ok(Value::text(format!("{:b}", integer(it, 0)? as u32)))).recent(),
-    scalar("to_bin", &[INT8], TEXT, |_, it| Ok(Value::text(format!("{:b}", integer(it, 0)?)))).recent(),
-    scalar("to_oct", &[INT4], TEXT, |_, it| Ok(Value::text(format!("{:o}", integer(it, 0)? as u32)))).recent(),
-    scalar("to_oct", &[INT8], TEXT, |_, it| Ok(Value::text(format!("{:o}", integer(it, 0)?)))).recent(),
-    scalar("crc32", &[BYTEA], INT8, |_, it| checksum(it, 0xEDB8_8320)).recent(),
-    scalar("crc32c", &[BYTEA], INT8, |_, it| checksum(it, 0x82F6_3B78)).recent(),
-    scalar("reverse", &[BYTEA], BYTEA, reverse).recent(),
+    scalar("to_bin", &[INT4], TEXT, |_, it| Ok(Value::text(format!("{:b}", integer(it, 0)? as u32)))).overridable(),
+    scalar("to_bin", &[INT8], TEXT, |_, it| Ok(Value::text(format!("{:b}", integer(it, 0)?)))).overridable(),
+    scalar("to_oct", &[INT4], TEXT, |_, it| Ok(Value::text(format!("{:o}", integer(it, 0)? as u32)))).overridable(),
+    scalar("to_oct", &[INT8], TEXT, |_, it| Ok(Value::text(format!("{:o}", integer(it, 0)?)))).overridable(),
+    scalar("crc32", &[BYTEA], INT8, |_, it| checksum(it, 0xEDB8_8320)).overridable(),
+    scalar("crc32c", &[BYTEA], INT8, |_, it| checksum(it, 0x82F6_3B78)).overridable(),
+    scalar("reverse", &[BYTEA], BYTEA, reverse).overridable(),
 ];
 
 /// A CRC with a reflected polynomial.

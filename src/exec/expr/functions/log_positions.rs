@@ -27,9 +27,9 @@ const fn current(name: &'static str) -> Entry {
 pub(crate) const ENTRIES: &[Entry] = &[
     operator("-", &[LSN, LSN], NUMERIC, distance),
     scalar("pg_wal_lsn_diff", &[LSN, LSN], NUMERIC, distance),
-    operator("+", &[LSN, NUMERIC], LSN, |_, it| moved(&it[0], &it[1], 1.0)).recent(),
-    operator("+", &[NUMERIC, LSN], LSN, |_, it| moved(&it[1], &it[0], 1.0)).recent(),
-    operator("-", &[LSN, NUMERIC], LSN, |_, it| moved(&it[0], &it[1], -1.0)).recent(),
+    operator("+", &[LSN, NUMERIC], LSN, |_, it| moved(&it[0], &it[1], 1.0)),
+    operator("+", &[NUMERIC, LSN], LSN, |_, it| moved(&it[1], &it[0], 1.0)),
+    operator("-", &[LSN, NUMERIC], LSN, |_, it| moved(&it[0], &it[1], -1.0)),
     current("pg_current_wal_lsn"),
     current("pg_current_wal_insert_lsn"),
     current("pg_current_wal_flush_lsn"),

@@ -22,9 +22,13 @@ use md5::{Digest, Md5};
 use std::ops::RangeInclusive;
 
 pub(crate) const ENTRIES: &[Entry] = &[
-    scalar("crypt", &[TEXT, TEXT], TEXT, crypt).recent().of_extension("pgcrypto"),
-    scalar("gen_salt", &[TEXT], TEXT, gen_salt).volatile().on_coordinator().recent().of_extension("pgcrypto"),
-    scalar("gen_salt", &[TEXT, INT4], TEXT, gen_salt).volatile().on_coordinator().recent().of_extension("pgcrypto"),
+    scalar("crypt", &[TEXT, TEXT], TEXT, crypt).overridable().of_extension("pgcrypto"),
+    scalar("gen_salt", &[TEXT], TEXT, gen_salt).volatile().on_coordinator().overridable().of_extension("pgcrypto"),
+    scalar("gen_salt", &[TEXT, INT4], TEXT, gen_salt)
+        .volatile()
+        .on_coordinator()
+        .overridable()
+        .of_extension("pgcrypto"),
 ];
 
 const BCRYPT_BASE64: GeneralPurpose =

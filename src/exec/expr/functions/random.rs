@@ -22,11 +22,11 @@ const ANY_VALUE: AggregateKernel = AggregateKernel {
 };
 
 pub(crate) const ENTRIES: &[Entry] = &[
-    scalar("random", &[INT4, INT4], INT4, whole_number).volatile().recent(),
-    scalar("random", &[INT8, INT8], INT8, whole_number).volatile().recent(),
-    scalar("random", &[NUMERIC, NUMERIC], NUMERIC, decimal).volatile().recent(),
-    scalar("random_normal", &[FLOAT8, FLOAT8], FLOAT8, normal).optional(2).volatile().recent(),
-    aggregate("any_value", &[ELEMENT], ELEMENT, ANY_VALUE).recent(),
+    scalar("random", &[INT4, INT4], INT4, whole_number).volatile().overridable(),
+    scalar("random", &[INT8, INT8], INT8, whole_number).volatile().overridable(),
+    scalar("random", &[NUMERIC, NUMERIC], NUMERIC, decimal).volatile().overridable(),
+    scalar("random_normal", &[FLOAT8, FLOAT8], FLOAT8, normal).optional(2).volatile().overridable(),
+    aggregate("any_value", &[ELEMENT], ELEMENT, ANY_VALUE),
 ];
 
 fn bad_bounds() -> Error {

@@ -33,7 +33,12 @@ pub(crate) const ENTRIES: &[Entry] = &[
     // The statistics views are read anew by each statement, and count it at once.
     scalar("pg_stat_clear_snapshot", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),
     scalar("pg_stat_force_next_flush", &[], VOID, |_, _| Ok(Value::text(""))).volatile(),
-    scalar("system_user", &[], TEXT, system_user).stable().reads_catalog().reads_settings().on_coordinator().recent(),
+    scalar("system_user", &[], TEXT, system_user)
+        .stable()
+        .reads_catalog()
+        .reads_settings()
+        .on_coordinator()
+        .overridable(),
     scalar("pg_jit_available", &[], BOOL, |_, _| Ok(Value::Bool(false))).stable(),
     scalar("pg_encoding_max_length", &[INT4], INT4, encoding_max_length),
     // Transaction ids do not wrap around, so nothing ages.
@@ -44,7 +49,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
             .with_hint("Call it only if pg_is_in_recovery() is true."))
     })
     .volatile()
-    .recent(),
+    .overridable(),
     absent("pg_last_wal_receive_lsn", &[], LSN),
     absent("pg_last_wal_replay_lsn", &[], LSN),
     absent("pg_last_xact_replay_timestamp", &[], TIMESTAMPTZ),

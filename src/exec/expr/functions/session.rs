@@ -95,11 +95,10 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded(
         "AlwaysNull",
         &[
-            overload(245, "inet_server_addr", &[], INET).stable(),
-            overload(246, "inet_server_port", &[], INT4).stable(),
-            overload(254, "pg_get_partkeydef", &[OID], TEXT).stable(),
-            overload(255, "pg_get_statisticsobjdef_columns", &[OID], TEXT).stable(),
-            overload(256, "pg_tablespace_location", &[OID], TEXT).stable(),
+            overload(244, "inet_server_addr", &[], INET).stable(),
+            overload(245, "inet_server_port", &[], INT4).stable(),
+            overload(253, "pg_get_partkeydef", &[OID], TEXT).stable(),
+            overload(254, "pg_tablespace_location", &[OID], TEXT).stable(),
         ],
         |_, _| Ok(Value::Null),
     ),
@@ -110,40 +109,31 @@ pub(crate) const ENTRIES: &[Entry] = &[
             overload(234, "pg_statistics_obj_is_visible", &[OID], BOOL).stable(),
             overload(235, "pg_conversion_is_visible", &[OID], BOOL).stable(),
             overload(236, "pg_ts_config_is_visible", &[OID], BOOL).stable(),
-            overload(237, "pg_relation_is_publishable", &[OID], BOOL).stable(),
         ],
         |_, _| Ok(Value::Bool(true)),
     ),
-    overloaded("EncodingName", &[overload(238, "pg_encoding_to_char", &[INT4], NAME).stable()], |_, arguments| {
+    overloaded("EncodingName", &[overload(237, "pg_encoding_to_char", &[INT4], NAME).stable()], |_, arguments| {
         Ok(Value::text(if integer(arguments, 0)? == UTF8_ENCODING { "UTF8" } else { "" }))
     }),
-    overloaded("EncodingNumber", &[overload(239, "pg_char_to_encoding", &[NAME], INT4).stable()], |_, arguments| {
+    overloaded("EncodingNumber", &[overload(238, "pg_char_to_encoding", &[NAME], INT4).stable()], |_, arguments| {
         Ok(Value::Int4(if text(arguments, 0)?.eq_ignore_ascii_case("UTF8") { UTF8_ENCODING as i32 } else { -1 }))
     }),
     overloaded(
         "ClientEncoding",
         &[
-            overload(240, "getdatabaseencoding", &[], NAME).stable(),
-            overload(241, "pg_client_encoding", &[], NAME).stable(),
+            overload(239, "getdatabaseencoding", &[], NAME).stable(),
+            overload(240, "pg_client_encoding", &[], NAME).stable(),
         ],
         |_, _| Ok(Value::text("UTF8")),
     ),
-    overloaded("IsInRecovery", &[overload(242, "pg_is_in_recovery", &[], BOOL).stable()], |_, _| {
+    overloaded("IsInRecovery", &[overload(241, "pg_is_in_recovery", &[], BOOL).stable()], |_, _| {
         Ok(Value::Bool(false))
     }),
     overloaded(
         "SizePretty",
-        &[overload(243, "pg_size_pretty", &[INT8], TEXT), overload(244, "pg_size_pretty", &[NUMERIC], TEXT)],
+        &[overload(242, "pg_size_pretty", &[INT8], TEXT), overload(243, "pg_size_pretty", &[NUMERIC], TEXT)],
         |_, arguments| size_pretty(&arguments[0]),
     ),
-    // The binder makes no calls of the following. They are for the plans of earlier releases.
-    overloaded("CurrentTransactionId", &[], |call, _| Ok(Value::Int8(call.context.transaction_id as i64))),
-    overloaded("FormatType", &[], |_, arguments| format_type(arguments)).nullable(),
-    overloaded("Description", &[], |_, _| Ok(Value::Null)),
-    overloaded("StoredExpression", &[], |_, arguments| Ok(arguments[0].clone())),
-    overloaded("ToRegtype", &[], |_, arguments| {
-        Ok(DataType::from_name(text(arguments, 0)?.trim()).map_or(Value::Null, |found| Value::Oid(found.oid())))
-    }),
 ];
 
 /// The session's temporary schema is searched without being listed in `search_path`.
@@ -190,17 +180,6 @@ fn set_config(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let local = local.as_bool().unwrap_or(false);
     context.change_setting(SettingChange { name, value: value.clone(), local })?;
     Ok(Value::text(value))
-}
-
-fn format_type(arguments: &[Value]) -> Result<Value> {
-    let Some(oid) = arguments[0].as_integer() else { return Ok(Value::Null) };
-    let modifier = arguments.get(1).and_then(Value::as_integer).unwrap_or(-1) as i32;
-    Ok(Value::text(match DataType::from_oid(oid as u32) {
-        _ if oid == 0 => "-".to_owned(),
-        Some(found) if found.is_vector() => found.name(),
-        Some(found) => found.with_modifier(modifier).name(),
-        None => "???".to_owned(),
-    }))
 }
 
 pub const SIZE_UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];

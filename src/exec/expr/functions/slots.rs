@@ -3,7 +3,6 @@
 use super::Call;
 use crate::{
     base::{
-        features::Feature,
         text::positions::number_of,
         time::Timestamp,
         types::{DataType, TypeKind},
@@ -37,7 +36,7 @@ pub enum SlotCall {
 }
 
 const fn hosted(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
-    scalar(name, arguments, result, run).volatile().on_coordinator().needs_feature(Feature::ChangeStreams)
+    scalar(name, arguments, result, run).volatile().on_coordinator().overridable()
 }
 
 pub(crate) const ENTRIES: &[Entry] = &[

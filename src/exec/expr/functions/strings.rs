@@ -266,7 +266,7 @@ pub(crate) fn passed_rules(types: &[DataType], position: usize) -> TextRules {
     types.get(position).and_then(DataType::rules).unwrap_or_default()
 }
 
-/// The rules of `lower` and `upper`. Before the feature `postgres_defaults`, they follow the collation of the result.
+/// The rules of `lower` and `upper`. If the binder has passed none, they follow the collation of the result.
 pub fn case_rules(types: &[DataType], result: DataType) -> TextRules {
     let has_locale = || result.collation().is_some_and(|collation| collation.locale().is_some());
     let of_result = || if has_locale() { TextRules::FULL_UNICODE } else { TextRules::default() };

@@ -19,12 +19,12 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("similarity", &[TEXT, TEXT], FLOAT4, |_, it| similarity(it).map(Value::Float4)).of_extension("pg_trgm"),
     operator("<->", &[TEXT, TEXT], FLOAT4, |_, it| Ok(Value::Float4(1.0 - similarity(it)?))).of_extension("pg_trgm"),
     operator("%", &[TEXT, TEXT], BOOL, is_similar).stable().reads_settings().of_extension("pg_trgm"),
-    scalar("show_limit", &[], FLOAT4, show_limit).stable().reads_settings().recent().of_extension("pg_trgm"),
+    scalar("show_limit", &[], FLOAT4, show_limit).stable().reads_settings().overridable().of_extension("pg_trgm"),
     scalar("set_limit", &[FLOAT4], FLOAT4, set_limit)
         .volatile()
         .reads_settings()
         .on_coordinator()
-        .recent()
+        .overridable()
         .of_extension("pg_trgm"),
     scalar("unaccent", &[TEXT], TEXT, |_, it| unaccented(text(it, 0)?).map(Value::text))
         .stable()

@@ -31,7 +31,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
 ];
 
 fn id(call: &Call<'_>, _: &[Value]) -> Result<Value> {
-    // A node of an earlier release sends this call in fragments, which have no host. The outcome is not recorded then.
+    // Without a host, the outcome is not recorded.
     Ok(host::call(HostCall::Outcome(OutcomeCall::Id)).unwrap_or(Value::Int8(call.context.transaction_id as i64)))
 }
 

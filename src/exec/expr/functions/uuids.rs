@@ -20,16 +20,16 @@ use uuid::{Builder, Uuid, Variant};
 pub(crate) const ENTRIES: &[Entry] = &[
     scalar("uuidv4", &[], UUID, |call, _| Ok(value(Builder::from_random_bytes(call.context.draw().to_le_bytes()))))
         .volatile()
-        .recent(),
-    scalar("uuidv7", &[INTERVAL], UUID, time_ordered).optional(1).volatile().recent(),
+        .overridable(),
+    scalar("uuidv7", &[INTERVAL], UUID, time_ordered).optional(1).volatile().overridable(),
     scalar("uuid_extract_version", &[UUID], INT2, |_, it| {
         Ok(standard(&it[0]).map_or(Value::Null, |uuid| Value::Int2(uuid.get_version_num() as i16)))
     })
-    .recent(),
+    .overridable(),
     scalar("uuid_extract_timestamp", &[UUID], TIMESTAMPTZ, |_, it| {
         Ok(standard(&it[0]).and_then(time).map_or(Value::Null, Value::Timestamptz))
     })
-    .recent(),
+    .overridable(),
 ];
 
 const MICROS_FROM_1970_TO_2000: i64 = 946_684_800_000_000;

@@ -15,15 +15,15 @@ use crate::{
 use std::collections::BTreeMap;
 
 const fn test(symbol: &'static str, run: ScalarKernel) -> Entry {
-    operator(symbol, &[TEXT, TEXT], BOOL, run).stable().reads_settings().of_extension("pg_trgm").recent()
+    operator(symbol, &[TEXT, TEXT], BOOL, run).stable().reads_settings().of_extension("pg_trgm")
 }
 
 const fn distance(symbol: &'static str, run: ScalarKernel) -> Entry {
-    operator(symbol, &[TEXT, TEXT], FLOAT4, run).of_extension("pg_trgm").recent()
+    operator(symbol, &[TEXT, TEXT], FLOAT4, run).of_extension("pg_trgm")
 }
 
 const fn function(name: &'static str, run: ScalarKernel) -> Entry {
-    scalar(name, &[TEXT, TEXT], FLOAT4, run).of_extension("pg_trgm").recent()
+    scalar(name, &[TEXT, TEXT], FLOAT4, run).of_extension("pg_trgm").overridable()
 }
 
 pub(crate) const ENTRIES: &[Entry] = &[

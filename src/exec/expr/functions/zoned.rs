@@ -19,11 +19,11 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("date_add", ARGUMENTS, TIMESTAMPTZ, |call, it| shifted(call, it, Function::Add))
         .optional(1)
         .stable()
-        .recent(),
+        .overridable(),
     scalar("date_subtract", ARGUMENTS, TIMESTAMPTZ, |call, it| shifted(call, it, Function::Subtract))
         .optional(1)
         .stable()
-        .recent(),
+        .overridable(),
 ];
 
 fn shifted(call: &Call<'_>, values: &[Value], function: Function) -> Result<Value> {

@@ -5,66 +5,65 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::{
-            functions::{Call, integer, text},
+            functions::{Call, integer},
             kinds::{ANY, BOOL, INT4, INT8, NAME, OID, REGCLASS, TEXT},
             registry::{Entry, overload, overloaded},
         },
         system::{
             describe::{self, Part},
-            functions,
             privileges::{self, Securable},
         },
     },
 };
 
 pub(crate) const ENTRIES: &[Entry] = &[
-    overloaded("TableIsVisible", &[overload(247, "pg_table_is_visible", &[OID], BOOL).stable()], |call, arguments| {
+    overloaded("TableIsVisible", &[overload(246, "pg_table_is_visible", &[OID], BOOL).stable()], |call, arguments| {
         Ok(describe::is_visible(call.context, oid(arguments)?).map_or(Value::Null, Value::Bool))
     })
     .reads_catalog(),
     overloaded(
         "DatabaseSize",
         &[
-            overload(252, "pg_database_size", &[NAME], INT8).stable(),
-            overload(253, "pg_database_size", &[OID], INT8).stable(),
+            overload(251, "pg_database_size", &[NAME], INT8).stable(),
+            overload(252, "pg_database_size", &[OID], INT8).stable(),
         ],
         database_size,
     )
     .reads_sizes(),
-    overloaded("RoleName", &[overload(257, "pg_get_userbyid", &[OID], NAME).stable()], |call, arguments| {
+    overloaded("RoleName", &[overload(255, "pg_get_userbyid", &[OID], NAME).stable()], |call, arguments| {
         Ok(Value::text(privileges::role_name(call.context, oid(arguments)?)))
     })
     .reads_catalog(),
-    overloaded("ColumnSize", &[overload(258, "pg_column_size", &[ANY], INT4).stable()], |call, arguments| {
+    overloaded("ColumnSize", &[overload(256, "pg_column_size", &[ANY], INT4).stable()], |call, arguments| {
         let bytes = arguments.iter().zip(call.types).map(|(value, of)| describe::value_bytes(value, *of));
         Ok(Value::Int4(i32::try_from(bytes.sum::<usize>()).unwrap_or(i32::MAX)))
     }),
     overloaded(
         "RelationSize(Own)",
         &[
-            overload(248, "pg_relation_size", &[REGCLASS, TEXT], INT8).optional(1).stable(),
-            overload(249, "pg_table_size", &[REGCLASS], INT8).stable(),
+            overload(247, "pg_relation_size", &[REGCLASS, TEXT], INT8).optional(1).stable(),
+            overload(248, "pg_table_size", &[REGCLASS], INT8).stable(),
         ],
         |call, arguments| relation_size(call, arguments, Part::Own),
     )
     .reads_sizes(),
     overloaded(
         "RelationSize(Indexes)",
-        &[overload(250, "pg_indexes_size", &[REGCLASS], INT8).stable()],
+        &[overload(249, "pg_indexes_size", &[REGCLASS], INT8).stable()],
         |call, arguments| relation_size(call, arguments, Part::Indexes),
     )
     .reads_sizes(),
     overloaded(
         "RelationSize(All)",
-        &[overload(251, "pg_total_relation_size", &[REGCLASS], INT8).stable()],
+        &[overload(250, "pg_total_relation_size", &[REGCLASS], INT8).stable()],
         |call, arguments| relation_size(call, arguments, Part::All),
     )
     .reads_sizes(),
     overloaded(
         "HasPrivilege(Table)",
         &[
-            overload(259, "has_table_privilege", &[ANY, TEXT], BOOL).stable(),
-            overload(260, "has_table_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
+            overload(257, "has_table_privilege", &[ANY, TEXT], BOOL).stable(),
+            overload(258, "has_table_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
         ],
         |call, arguments| privileges::has_privilege(call.context, Securable::Table, arguments),
     )
@@ -72,8 +71,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded(
         "HasPrivilege(Column)",
         &[
-            overload(263, "has_column_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
-            overload(264, "has_column_privilege", &[ANY, ANY, ANY, TEXT], BOOL).stable(),
+            overload(261, "has_column_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
+            overload(262, "has_column_privilege", &[ANY, ANY, ANY, TEXT], BOOL).stable(),
         ],
         |call, arguments| privileges::has_privilege(call.context, Securable::Column, arguments),
     )
@@ -81,8 +80,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded(
         "HasPrivilege(AnyColumn)",
         &[
-            overload(261, "has_any_column_privilege", &[ANY, TEXT], BOOL).stable(),
-            overload(262, "has_any_column_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
+            overload(259, "has_any_column_privilege", &[ANY, TEXT], BOOL).stable(),
+            overload(260, "has_any_column_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
         ],
         |call, arguments| privileges::has_privilege(call.context, Securable::AnyColumn, arguments),
     )
@@ -90,8 +89,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded(
         "HasPrivilege(Schema)",
         &[
-            overload(265, "has_schema_privilege", &[ANY, TEXT], BOOL).stable(),
-            overload(266, "has_schema_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
+            overload(263, "has_schema_privilege", &[ANY, TEXT], BOOL).stable(),
+            overload(264, "has_schema_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
         ],
         |call, arguments| privileges::has_privilege(call.context, Securable::Schema, arguments),
     )
@@ -99,8 +98,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded(
         "HasPrivilege(Database)",
         &[
-            overload(267, "has_database_privilege", &[ANY, TEXT], BOOL).stable(),
-            overload(268, "has_database_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
+            overload(265, "has_database_privilege", &[ANY, TEXT], BOOL).stable(),
+            overload(266, "has_database_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
         ],
         |call, arguments| privileges::has_privilege(call.context, Securable::Database, arguments),
     )
@@ -108,8 +107,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded(
         "HasPrivilege(Role)",
         &[
-            overload(271, "pg_has_role", &[ANY, TEXT], BOOL).stable(),
-            overload(272, "pg_has_role", &[ANY, ANY, TEXT], BOOL).stable(),
+            overload(269, "pg_has_role", &[ANY, TEXT], BOOL).stable(),
+            overload(270, "pg_has_role", &[ANY, ANY, TEXT], BOOL).stable(),
         ],
         |call, arguments| privileges::has_privilege(call.context, Securable::Role, arguments),
     )
@@ -117,50 +116,13 @@ pub(crate) const ENTRIES: &[Entry] = &[
     overloaded(
         "HasPrivilege(Sequence)",
         &[
-            overload(269, "has_sequence_privilege", &[ANY, TEXT], BOOL).stable(),
-            overload(270, "has_sequence_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
+            overload(267, "has_sequence_privilege", &[ANY, TEXT], BOOL).stable(),
+            overload(268, "has_sequence_privilege", &[ANY, ANY, TEXT], BOOL).stable(),
         ],
         |call, arguments| privileges::has_privilege(call.context, Securable::Sequence, arguments),
     )
     .reads_catalog(),
-    // The binder makes no calls of the following. They are for the plans of earlier releases.
-    overloaded("ToRegclass", &[], |call, arguments| {
-        Ok(describe::relation_oid(call.context, text(arguments, 0)?).map_or(Value::Null, Value::Oid))
-    })
-    .reads_catalog(),
-    overloaded("IndexDefinition", &[], |call, arguments| {
-        let column = if arguments.len() > 1 { integer(arguments, 1)? } else { 0 };
-        // PostgreSQL shows the whole for any column that cannot be.
-        Ok(shown(describe::index_definition(call.context, oid(arguments)?, usize::try_from(column).unwrap_or(0))))
-    })
-    .reads_catalog(),
-    overloaded("ConstraintDefinition", &[], |call, arguments| {
-        Ok(shown(describe::constraint_definition(call.context, oid(arguments)?)))
-    })
-    .reads_catalog(),
-    overloaded("FunctionArguments", &[], |_, arguments| Ok(shown(functions::arguments(oid(arguments)?)))),
-    overloaded("FunctionResult", &[], |_, arguments| Ok(shown(functions::result(oid(arguments)?)))),
-    overloaded("HasPrivilege(Function)", &[], |call, arguments| {
-        privileges::has_privilege(call.context, Securable::Function, arguments)
-    })
-    .reads_catalog(),
-    overloaded("HasPrivilege(Type)", &[], |call, arguments| {
-        privileges::has_privilege(call.context, Securable::Type, arguments)
-    })
-    .reads_catalog(),
-    overloaded("HasPrivilege(Language)", &[], |call, arguments| {
-        privileges::has_privilege(call.context, Securable::Language, arguments)
-    })
-    .reads_catalog(),
-    overloaded("HasPrivilege(Tablespace)", &[], |call, arguments| {
-        privileges::has_privilege(call.context, Securable::Tablespace, arguments)
-    })
-    .reads_catalog(),
 ];
-
-fn shown(found: Option<String>) -> Value {
-    found.map_or(Value::Null, Value::text)
-}
 
 fn relation_size(call: &Call<'_>, arguments: &[Value], part: Part) -> Result<Value> {
     let bytes = describe::relation_bytes(call.context, oid(arguments)?, part);

@@ -21,7 +21,7 @@ use crate::{
 const ERROR_COLUMNS: &[(&str, Slot)] = &[("message", TEXT), ("detail", TEXT), ("hint", TEXT), ("sql_error_code", TEXT)];
 
 const fn of_session(entry: Entry) -> Entry {
-    entry.stable().reads_catalog().on_coordinator().recent()
+    entry.stable().reads_catalog().on_coordinator().overridable()
 }
 
 pub(super) const ENTRIES: &[Entry] = &[

@@ -115,9 +115,9 @@ pub(crate) const ENTRIES: &[Entry] = &[
     privilege("has_tablespace_privilege", false, |call, all| has_privilege(call.context, Securable::Tablespace, all)),
     privilege("has_tablespace_privilege", true, |call, all| has_privilege(call.context, Securable::Tablespace, all)),
     privilege("has_parameter_privilege", false, |call, all| has_privilege(call.context, Securable::Parameter, all))
-        .recent(),
+        .overridable(),
     privilege("has_parameter_privilege", true, |call, all| has_privilege(call.context, Securable::Parameter, all))
-        .recent(),
+        .overridable(),
     reflect("oidvectortypes", &[Slot::Exact(DataType::array_of(TypeKind::Oid))], TEXT, type_list),
     reflect("pg_relation_filenode", &[REGCLASS], OID, |call, values| {
         let stored = class::find(&viewer(call), oid(values)).filter(|class| !matches!(class.kind(), 'v' | 'c'));

@@ -5,7 +5,6 @@ use super::{
 };
 use crate::{
     base::{
-        features::Feature,
         search::{
             Configuration, Vector,
             configuration::{Document, Filter, Syntax},
@@ -57,7 +56,7 @@ const fn by_default(entry: Entry) -> Entry {
 }
 
 const fn listing(name: &'static str, arguments: &'static [Slot], columns: Columns, run: TableKernel) -> Entry {
-    table(name, arguments, columns, run).needs_feature(Feature::TextSearch)
+    table(name, arguments, columns, run).overridable()
 }
 
 /// The other entries, and for each function one with a configuration as its first argument and one without.

@@ -8,7 +8,6 @@ pub(crate) mod values;
 use super::{bytea, text_search::without_accents};
 use crate::{
     base::{
-        features::Feature,
         search::{
             Configuration, Query, Vector,
             configuration::{Filter, Mapping},
@@ -27,17 +26,17 @@ use crate::{
 };
 
 /// The setting with the configuration of the functions that are given none.
-pub const DEFAULT_CONFIGURATION: &str = "default_text_search_config";
+const DEFAULT_CONFIGURATION: &str = "default_text_search_config";
 
 const VECTOR: Slot = Slot::Exact(DataType::of(TypeKind::Tsvector));
 const QUERY: Slot = Slot::Exact(DataType::of(TypeKind::Tsquery));
 
 const fn function(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
-    registry::scalar(name, arguments, result, run).needs_feature(Feature::TextSearch)
+    registry::scalar(name, arguments, result, run).overridable()
 }
 
 const fn operator(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
-    registry::operator(name, arguments, result, run).needs_feature(Feature::TextSearch)
+    registry::operator(name, arguments, result, run)
 }
 
 fn vector(arguments: &[Value], position: usize) -> Result<Vector<'_>> {

@@ -3,7 +3,6 @@
 use super::{QUERY, VECTOR, function, operator, query, query_value, vector};
 use crate::{
     base::{
-        features::Feature,
         search::{
             Position, Query, VectorBuilder, formats,
             matching::matches,
@@ -67,7 +66,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
         Ok(Value::array(charged(vector(it, 0)?.lexemes(), 50).map(|lexeme| Value::text(lexeme.text())).collect()))
     }),
     table("unnest", &[VECTOR], &[("lexeme", TEXT), ("positions", PLACES), ("weights", TEXT_ARRAY)], unnest)
-        .needs_feature(Feature::TextSearch),
+        .overridable(),
     function("ts_rank", &[VECTOR, QUERY, INT4], FLOAT4, |_, it| ranked(it, false)).optional(1),
     function("ts_rank", &[WEIGHTS, VECTOR, QUERY, INT4], FLOAT4, |_, it| ranked(it, false)).optional(1),
     function("ts_rank_cd", &[VECTOR, QUERY, INT4], FLOAT4, |_, it| ranked(it, true)).optional(1),

@@ -36,8 +36,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("jsonb_insert", &[JSONB, TEXT_ARRAY, JSONB, BOOL], JSONB, insert).optional(1),
     scalar("json_strip_nulls", &[JSON], JSON, strip_nulls),
     scalar("jsonb_strip_nulls", &[JSONB], JSONB, strip_nulls),
-    scalar("json_strip_nulls", &[JSON, BOOL], JSON, strip_nulls).recent(),
-    scalar("jsonb_strip_nulls", &[JSONB, BOOL], JSONB, strip_nulls).recent(),
+    scalar("json_strip_nulls", &[JSON, BOOL], JSON, strip_nulls).overridable(),
+    scalar("jsonb_strip_nulls", &[JSONB, BOOL], JSONB, strip_nulls).overridable(),
     scalar("jsonb_pretty", &[JSONB], TEXT, pretty),
     // The document, the new value, and then the subscripts, each an integer or a text.
     internal("jsonb_assign", assign).nullable(),
