@@ -252,12 +252,6 @@ impl TypeKind {
         (TypeKind::Regclass..=TypeKind::Regconfig).contains(&self) || self == TypeKind::Regdictionary
     }
 
-    /// Types that only nodes with the feature `text_search` know.
-    #[doc(hidden)]
-    pub fn is_text_search(self) -> bool {
-        (TypeKind::Tsvector..=TypeKind::Regdictionary).contains(&self)
-    }
-
     /// Types that can have a collation.
     pub fn is_collatable(self) -> bool {
         matches!(self, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name) || self.is_citext()

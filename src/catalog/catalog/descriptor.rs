@@ -357,14 +357,6 @@ impl Table {
     pub fn not_null_constraint(&self, column: ColumnId) -> Option<&CheckConstraint> {
         self.checks.iter().chain(&self.recorded.checks).find(|it| it.is_not_null && it.columns == [column])
     }
-
-    /// Whether a node without the feature `recent_sql` would lose or misread something of the table.
-    pub fn needs_recent_sql(&self) -> bool {
-        !self.recorded.is_empty()
-            || self.checks.iter().any(|check| check.is_not_null)
-            || self.indexes.iter().any(|index| index.exclusion.is_some())
-            || self.columns.iter().any(|column| column.is_virtual || !column.options.is_empty())
-    }
 }
 
 /// A column of a table.

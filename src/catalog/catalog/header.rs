@@ -99,11 +99,6 @@ impl Header {
         self.has_issued(IdKind::Storage, storage.0)
     }
 
-    /// Whether it has counters that a build without `Feature::ObjectLocks` would lose.
-    pub fn has_several_slots(&self) -> bool {
-        !self.slots.is_empty()
-    }
-
     fn used_slots(&self) -> impl Iterator<Item = IdSlot> + use<> {
         (0..=IdSlot::MAX).take(self.slots.len() + 1)
     }

@@ -179,11 +179,6 @@ impl Table {
         self.multi.as_ref().is_some_and(|options| options.conflict_log)
     }
 
-    /// Whether a node without the feature `multi_leader_checks` would mishandle the table.
-    pub fn needs_multi_leader_checks(&self) -> bool {
-        self.is_multi() && (self.has_row_rules() || self.has_enums() || self.has_conflict_log())
-    }
-
     /// How many columns `pg_attribute` has. Their numbers must have no gaps, so hidden columns that others follow show as dropped.
     pub fn attribute_count(&self) -> usize {
         self.columns.iter().rposition(|column| column.hidden.is_none()).map_or(0, |last| last + 1)

@@ -1,7 +1,7 @@
 //! The parts of a table that no write checks and no query reads. They are only shown, dumped and dropped.
 
-use super::{Catalog, CheckConstraint, Column, ForeignKey, Membership, Privileges, StoredSql, Table};
-use crate::base::ids::{ColumnId, RoleId, SchemaId, TableId};
+use super::{Catalog, CheckConstraint, Column, ForeignKey, StoredSql, Table};
+use crate::base::ids::{ColumnId, SchemaId, TableId};
 use serde::{Deserialize, Serialize};
 
 /// Those of one table.
@@ -69,16 +69,6 @@ impl Recorded {
         self.foreign_keys.retain(|it| it.oid != oid);
         self.statistics.retain(|it| it.oid != oid);
     }
-}
-
-/// Whether a catalog has a table, membership or privilege that builds without the feature would lose or misread.
-pub fn needs_recent_sql(catalog: &Catalog) -> bool {
-    let is_recent = |it: &Membership| it.inherits.is_some() || it.forbids_set || it.role == RoleId::MAINTAIN;
-    let defaults = catalog.roles().iter().flat_map(|role| &role.default_privileges).map(|it| &it.acl);
-    let lists = catalog.secured_objects().flat_map(|security| security.lists()).chain(defaults);
-    catalog.tables().any(|table| table.needs_recent_sql())
-        || catalog.roles().iter().flat_map(|role| &role.member_of).any(is_recent)
-        || lists.flat_map(|acl| acl.grants()).any(|grant| grant.privileges.contains(Privileges::MAINTAIN))
 }
 
 /// The foreign keys that reference a table and are not enforced, each with its own table.

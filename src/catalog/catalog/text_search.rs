@@ -1,6 +1,6 @@
 //! The text search configurations and dictionaries that users create.
 
-use super::{Catalog, Dependency, Extension, FIRST_USER_OID, TypeDefinition};
+use super::{Catalog, Dependency, Extension, FIRST_USER_OID};
 use crate::base::{
     ids::SchemaId,
     search::{
@@ -103,21 +103,4 @@ pub fn is_alike(one: (&Catalog, u32), other: (&Catalog, u32)) -> bool {
         (None, None) => unaccent(one.0, one.1).is_some() && unaccent(other.0, other.1).is_some(),
         _ => first == second,
     }
-}
-
-/// Whether a catalog has such an object, or a type of text search anywhere.
-pub fn is_used(catalog: &Catalog) -> bool {
-    let of_tables = catalog.tables().flat_map(|table| {
-        let keys = table.indexes.iter().flat_map(|index| &index.expressions).map(|it| it.data_type);
-        table.columns.iter().map(|column| column.data_type).chain(keys)
-    });
-    let of_views = catalog.views().flat_map(|view| &view.columns).map(|column| column.data_type);
-    let declared = catalog.routines().flat_map(|it| it.parameters.iter().map(|it| it.declared).chain([it.result]));
-    let of_types = catalog.user_types().flat_map(|found| match &found.definition {
-        TypeDefinition::Domain(domain) => vec![domain.base.data_type],
-        TypeDefinition::Composite(fields) => fields.iter().map(|field| field.data_type).collect(),
-        TypeDefinition::Enum(_) => Vec::new(),
-    });
-    let mut types = of_tables.chain(of_views).chain(declared.map(|it| it.data_type)).chain(of_types);
-    catalog.search_objects().next().is_some() || types.any(|it| it.kind.is_text_search())
 }
