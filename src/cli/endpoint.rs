@@ -86,7 +86,6 @@ impl Endpoint {
             Ok((answer.status, serde_json::from_str(&answer.body).unwrap_or_default()))
         };
         let identity = match ask(&Identity::Anonymous)? {
-            // A node of an earlier release has no such route.
             (status, answer) if answer["required"] != true && status != 401 => match &self.login.user {
                 Some(user) => Identity::Name(basic_header(user, "")?),
                 None => Identity::NotRequired,

@@ -162,8 +162,7 @@ impl Lanes {
     pub fn fail(&self, id: &LaneId, error: &Error) -> VecDeque<Batch> {
         let mut state = lock(&self.state);
         let Some(lane) = state.lane(id) else { return VecDeque::new() };
-        // An older server answers 22023 to a batch with quorums.
-        if [SqlState::FEATURE_NOT_SUPPORTED, SqlState::INVALID_PARAMETER_VALUE].contains(&error.state()) {
+        if error.state() == SqlState::FEATURE_NOT_SUPPORTED {
             lane.refused = Some(Stopwatch::start());
         }
         let (unsent, count) = (take(&mut lane.queued), take(&mut lane.items_queued));

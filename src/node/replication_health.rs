@@ -68,7 +68,7 @@ async fn node_metrics(shard: &Shard, node: NodeId) -> Option<NodeMetrics> {
     if let Some(metrics) = shard.router().call_seat(seat, calls::GetMetrics).await.ok()?.0.node {
         return Some(metrics);
     }
-    // An older release has no such metrics, but can be paused.
+    // A node that has not started its recorder has no such metrics, but can be paused.
     let is_paused = shard.router().call_seat(seat, calls::GetMultiStatus).await.ok()?.0.is_paused;
     Some(NodeMetrics { is_paused, ..NodeMetrics::default() })
 }

@@ -146,7 +146,7 @@ fn an_index_is_not_read_if_its_text_search_configuration_has_changed() {
     distdb(&node, &["verify"]).unwrap();
 }
 
-/// Makes a logical backup, and runs a statement after its snapshot. An older node sends no catalog with its last page.
+/// Makes a logical backup, and runs a statement after its snapshot. A node of release 0.3 sent no catalog with its last page.
 fn back_up_during(node: &Node, place: &Path, statement: &str, is_older: bool) {
     let post = |path: &str, _: &[u8]| -> distdb::Result<Value> {
         let reply = Api::new(node.http_port).send("POST", path, &[("X-Distdb-Command", "1")], &[]);

@@ -65,7 +65,8 @@ const PLACEMENT: &str = "concat_ws(', ', 'replication ' || replication, 'replica
     'conflict ' || conflict, 'write_quorum ' || write_quorum, 'read_quorum ' || read_quorum, \
     CASE WHEN sloppy THEN 'sloppy' END, 'topology ' || nullif(topology, 'mesh'), 'sync_followers ' || sync_followers, \
     'failover ' || failover), \
-    concat_ws(', ', 'partitioning ' || partitioning, 'partitions ' || partitions, 'engine ' || nullif(engine, 'lsm'))";
+    concat_ws(', ', 'partitioning ' || partitioning, 'partitions ' || partitions, 'engine ' || nullif(engine, 'lsm')), \
+    'leader_zone ' || leader_zone";
 
 /// Describes the relation of this name, or all that match a pattern.
 pub fn run(shell: &mut Shell, command: &str, pattern: &str) -> Outcome {
@@ -123,10 +124,6 @@ fn describe(shell: &mut Shell, relation: &Relation, is_verbose: bool) -> Outcome
         format!("PARTITION BY {key}")
     });
     lines.push(vec![clause]);
-    // From the definition, because `system.tables` of an older server has no such column.
-    let zone =
-        definition.lines().find_map(|line| line.strip_prefix(')')?.rsplit_once("leader_zone = '")?.1.split_once('\''));
-    lines.extend(zone.map(|(zone, _)| vec![Some(format!("leader_zone {zone}"))]));
     section(shell, "Placement", &lines)?;
     if is_verbose && !definition.is_empty() {
         let lines = shell.connection.query(&partitions(relation))?;

@@ -34,7 +34,7 @@ macro_rules! tablet_calls {
         /// where an insert meets a live version, or where a large transaction in flight has written.
         3 CommitOne { snapshot: Timestamp, writes: Vec<Write>, tables: TableUses } -> CommitResult, once;
         /// [`CommitOne`] for a new row whose foreign keys refer to the user keys `parents` of the same tablet. It gives the writes back
-        /// if a constraint may be violated. Needs the feature `row_programs`.
+        /// if a constraint may be violated.
         76 CommitChild { snapshot: Timestamp, writes: Vec<Write>, tables: TableUses, parents: Vec<Vec<u8>> } -> CommitResult, once;
         /// Locks keys and buffers writes of an open transaction. The first call registers the transaction with the tablet.
         4 BufferWrites {
@@ -50,7 +50,7 @@ macro_rules! tablet_calls {
             expected: Expected,
         } -> (), once;
         /// [`BufferWrites`] as the only call of its statement. A duplicate key that the snapshot sees rolls the statement back here,
-        /// which saves a [`Rollback`]. Needs the feature `row_programs`.
+        /// which saves a [`Rollback`].
         106 TryWrites {
             transaction: TransactionId,
             snapshot: Timestamp,
@@ -90,7 +90,7 @@ macro_rules! tablet_calls {
             -> (Vec<(TabletId, Timestamp)>, bool), once;
         /// A [`Decide`] to commit, for those of `tablets` that the same core leads. Replies with those that have it durably.
         61 CommitMany { transaction: TransactionId, tablets: Vec<TabletId>, at: Timestamp } -> Vec<TabletId>, repeatable;
-        /// A [`Decide`] to commit for each of several transactions. Needs the feature `row_programs`.
+        /// A [`Decide`] to commit for each of several transactions.
         88 ConfirmCommits { commits: Vec<(TransactionId, Timestamp)> } -> (), repeatable;
         /// [`BufferWrites`] and [`Prepare`] in one, as the only call of a transaction. It fails instead of waiting.
         62 PrepareWrites {
@@ -101,7 +101,6 @@ macro_rules! tablet_calls {
             participants: Vec<TabletId>,
         } -> Timestamp, once;
         /// Inserts a row without a key for a transaction that is open here, and prepares it. The only participant commits instead.
-        /// Needs the feature `row_programs`.
         105 PrepareWithRow {
             transaction: TransactionId,
             statement: u32,
@@ -124,8 +123,7 @@ macro_rules! tablet_calls {
         /// Releases the transaction's lock of one table or of all, and withdraws its waiting requests for them. After a commit it
         /// is sent once the new catalog is installed.
         15 UnlockTable { transaction: TransactionId, only: Option<TableId> } -> (), idempotent;
-        /// Fails with 40001 if the transaction's writes here are lost, or their partition has moved. Needs the feature
-        /// `integrity_checks`.
+        /// Fails with 40001 if the transaction's writes here are lost, or their partition has moved.
         186 CheckOwnWrites { transaction: TransactionId, expected: Expected } -> (), idempotent;
         /// [`LockTable`] for a lock that several transactions may hold at once.
         50 LockTableShared { table: TableId, transaction: TransactionId } -> Vec<TransactionId>, repeatable;
@@ -140,7 +138,7 @@ macro_rules! tablet_calls {
             lock_timeout: Option<Duration>,
             expected: Expected,
         } -> Vec<KeyState>, repeatable;
-        /// Gives back what one [`LockKeys`] has newly locked of these keys. It needs the feature `lock_batches`, as do the next two.
+        /// Gives back what one [`LockKeys`] has newly locked of these keys.
         144 UnlockKeys { transaction: TransactionId, statement: u32, keys: Vec<Vec<u8>> } -> (), repeatable;
         /// Marks the keys that [`LockKeys`] would skip, and locks none. The reply ends after `free_max` other keys.
         145 FindSkippedKeys {
@@ -152,7 +150,7 @@ macro_rules! tablet_calls {
         } -> Vec<KeyState>, repeatable;
         /// Marks those of some locked keys as skipped that may have changed since the snapshot.
         146 FindChangedKeys { snapshot: Timestamp, keys: Vec<Vec<u8>> } -> Vec<KeyState>, repeatable;
-        /// The same for rows that may have been deleted, even if their keys are in use again. It needs the feature `row_rechecks`.
+        /// The same for rows that may have been deleted, even if their keys are in use again.
         147 FindDeletedKeys { snapshot: Timestamp, keys: Vec<Vec<u8>> } -> Vec<KeyState>, repeatable;
         /// Whether a transaction still has its locks here. It counts as used.
         52 RenewLocks { transaction: TransactionId } -> bool, repeatable;

@@ -1,7 +1,7 @@
 //! What a leader keeps of transactions that are not open on its tablet, so that their calls are refused.
 //!
 //! A call states whether its coordinator has [left state](Expected) on the tablet, and is refused if that state is gone. This record
-//! covers the calls that cannot state it: those sent before the first reply came, and those of older builds.
+//! covers the calls that cannot state it: those sent before the first reply came.
 //!
 //! Both lists are bounded, and forgetting never lets a transaction commit that has lost a part:
 //! - A transaction that its coordinator has ended cannot commit. If its late write opens it again, `kv/orphans.rs` aborts it.

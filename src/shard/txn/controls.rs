@@ -65,7 +65,7 @@ pub enum Broken {
     HidesDeferredRow,
     /// A leader keeps its own aborts in the list that it may forget. What calls expect must protect the transactions.
     ForgetsAborts,
-    /// A leader ignores what calls expect, as if an older build had sent them.
+    /// A leader ignores what calls expect.
     IgnoresExpected,
     /// Both of these.
     TrustsMemory,
@@ -99,7 +99,7 @@ pub enum Broken {
     IgnoresRowLocks,
     /// A serializable transaction commits although the rows that it has read have changed.
     SkipsReadValidation,
-    /// A leader hands over without its open transactions, as while a node of an older build is a member.
+    /// A leader hands over without its open transactions.
     BareHandover,
     /// `distdb recover` drops the log entries that a survivor does not know as committed.
     RecoversWithoutLogTail,

@@ -58,7 +58,7 @@ pub(super) struct Begun {
     pub timestamp: Timestamp,
     /// The time of the data, in seconds since 1970.
     pub taken_at: u64,
-    /// The past time that was asked for. An older node ignores that parameter.
+    /// The past time that was asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<String>,
     /// Why the data may be older than that time.
@@ -66,7 +66,7 @@ pub(super) struct Begun {
     pub warning: Option<String>,
     pub catalog: PackedRows,
     pub parts: Vec<Part>,
-    /// Present if the request allowed skipping. An older node ignores that parameter.
+    /// Present if the request allowed skipping.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<Vec<Part>>,
     /// Present while `distdb backup --follow` has a slot.
@@ -88,7 +88,7 @@ pub(super) struct Page {
     pub rows: PackedRows,
     /// See [`Export::incomplete_tables`].
     pub incomplete_tables: Vec<String>,
-    /// See [`Export::final_catalog`]. An older node sends none.
+    /// See [`Export::final_catalog`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catalog: Option<PackedRows>,
 }

@@ -37,8 +37,7 @@ macro_rules! multi_calls {
             178 Repair { request: Proto<RepairRequest> } -> Proto<RepairReply>, repeatable;
             /// Takes a step in moving rows to or from the tablet. Replies whether the replica has removed its stray rows.
             181 SetFence { request: Proto<FenceRequest> } -> bool, repeatable;
-            /// Reads the records that this incarnation of the replica has written since some time of its own clock. Needs the feature
-            /// `replication_changes`.
+            /// Reads the records that this incarnation of the replica has written since some time of its own clock.
             165 ReadChanges { wanted: Wanted, incarnation: u32 } -> Page, repeatable;
             /// Delivers operations to several replicas of one core.
             94 PushBatch { request: Proto<PushBatchRequest> } -> Proto<PushBatchReply>, repeatable;
