@@ -21,7 +21,7 @@ use crate::{
         authority::{self, Pair, Validity},
     },
 };
-use chrono::DateTime;
+use jiff::{SignedDuration, civil::date};
 use std::{
     fs::{self, DirBuilder, OpenOptions},
     io::{self, Write},
@@ -232,8 +232,10 @@ pub(crate) fn time(seconds: u64) -> String {
 }
 
 fn formatted(seconds: u64, format: &str) -> String {
-    let time = i64::try_from(seconds).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
-    time.map_or_else(|| "the end of time".into(), |time| time.format(format).to_string())
+    // A certificate that never expires has the last second of 9999, which is too late for a `jiff::Timestamp`.
+    let after_epoch = |seconds| date(1970, 1, 1).at(0, 0, 0, 0).checked_add(SignedDuration::from_secs(seconds)).ok();
+    let time = i64::try_from(seconds).ok().and_then(after_epoch);
+    time.map_or_else(|| "the end of time".into(), |time| time.strftime(format).to_string())
 }
 
 /// What is to be done about a node's certificate or its authority, once it is time.
@@ -327,5 +329,12 @@ mod tests {
         fs::rename(&files.key, &other.key).unwrap();
         fs::rename(&files.certificate, &other.certificate).unwrap();
         assert!(load(scratch.path(), "node2").unwrap_err().message().contains("not for node \"node2\""));
+    }
+
+    #[test]
+    fn every_time_that_a_certificate_can_have_is_shown() {
+        assert_eq!(time(0), "1970-01-01T00:00:00Z");
+        assert_eq!(time(253_402_300_799), "9999-12-31T23:59:59Z");
+        assert_eq!(time(u64::MAX), "the end of time");
     }
 }

@@ -1,8 +1,12 @@
 //! Dates as people and spreadsheets write them. The time of day is left to the node.
 
 use super::{number::is_digits, options::Epoch};
-use chrono::{Month, NaiveDate, TimeDelta, Weekday};
+use crate::base::datetime::pattern::{DAYS, MONTHS};
 use clap::ValueEnum;
+use jiff::{
+    SignedDuration,
+    civil::{Date, date},
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Order {
@@ -28,7 +32,7 @@ impl<'a> Parts<'a> {
     pub fn split(text: &'a str) -> Option<Parts<'a>> {
         let is_separator = |character: char| matches!(character, '/' | '.' | '-' | ',' | ' ' | '\u{a0}');
         let mut rest = match text.split_once(is_separator) {
-            Some((word, rest)) if word.parse::<Weekday>().is_ok() => rest.trim_start(),
+            Some((word, rest)) if number_in(&DAYS, word).is_some() => rest.trim_start(),
             _ => text,
         };
         let mut parts = [""; 3];
@@ -38,7 +42,7 @@ impl<'a> Parts<'a> {
             let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
             let letters = rest.bytes().take_while(u8::is_ascii_alphabetic).count();
             (*part, rest) = rest.split_at(digits.max(letters));
-            if digits == 0 && (position == 2 || part.parse::<Month>().is_err()) {
+            if digits == 0 && (position == 2 || number_in(&MONTHS, part).is_none()) {
                 return None;
             }
         }
@@ -61,7 +65,7 @@ impl<'a> Parts<'a> {
     }
 
     /// The date in this order, if there is such a day. A year of two digits is one of the hundred from `years_from` on.
-    pub fn read(&self, order: Order, years_from: u16) -> Option<NaiveDate> {
+    pub fn read(&self, order: Order, years_from: u16) -> Option<Date> {
         let [year, month, day] = match (order, self.parts) {
             (Order::Dmy, [day, month, year]) | (Order::Mdy, [month, day, year]) => [year, month, day],
             (Order::Ymd, parts) => parts,
@@ -72,9 +76,15 @@ impl<'a> Parts<'a> {
             (4, year) => year,
             _ => return None,
         };
-        let month = month.parse().ok().or_else(|| Some(month.parse::<Month>().ok()?.number_from_month()))?;
-        NaiveDate::from_ymd_opt(year, month, day.parse().ok().filter(|_| day.len() <= 2)?)
+        let month = month.parse().ok().or_else(|| number_in(&MONTHS, month))?;
+        Date::new(year.try_into().ok()?, month, day.parse().ok().filter(|_| day.len() <= 2)?).ok()
     }
+}
+
+/// The position, from 1, of the name that `word` spells in full or with three letters, in any case.
+fn number_in(names: &[&str], word: &str) -> Option<i8> {
+    let is_spelled = |name: &str| word.eq_ignore_ascii_case(name) || word.eq_ignore_ascii_case(&name[..3]);
+    names.iter().zip(1..).find_map(|(name, number)| is_spelled(name).then_some(number))
 }
 
 /// Whether it is a time of day. `3:45` is not, because durations and scores are written that way too.
@@ -97,11 +107,12 @@ pub fn is_time(text: &str) -> bool {
 pub fn from_serial(days: f64, epoch: Epoch) -> Option<String> {
     let (start, days_min) = match epoch {
         // Excel has a 29 February 1900, so programs disagree about the days before it.
-        Epoch::Year1900 => (NaiveDate::from_ymd_opt(1899, 12, 30)?, 61.0),
-        Epoch::Year1904 => (NaiveDate::from_ymd_opt(1904, 1, 1)?, 0.0),
+        Epoch::Year1900 => (date(1899, 12, 30), 61.0),
+        Epoch::Year1904 => (date(1904, 1, 1), 0.0),
     };
     let seconds = (days_min..3e6).contains(&days).then(|| (days * 86_400.0).round() as i64)?;
-    Some(start.and_hms_opt(0, 0, 0)?.checked_add_signed(TimeDelta::try_seconds(seconds)?)?.to_string())
+    let time = start.at(0, 0, 0, 0).checked_add(SignedDuration::from_secs(seconds)).ok()?;
+    Some(time.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
 #[cfg(test)]
@@ -114,12 +125,14 @@ mod tests {
             let parts = Parts::split(text)?;
             Some(format!("{} {}", parts.read(parts.evident_order().unwrap_or(Order::Dmy), 1950)?, parts.time))
         };
-        for text in ["2001/1/31", "31.01.2001", "31. 1. 2001", "31-Jan-01", "Wed, January 31, 2001"] {
+        for text in
+            ["2001/1/31", "31.01.2001", "31. 1. 2001", "31-Jan-01", "WEDNESDAY 31 jan 2001", "Wed, January 31, 2001"]
+        {
             assert_eq!(read(text).as_deref(), Some("2001-01-31 "), "{text}");
         }
         assert_eq!(read("1/2/50, 3:04 PM").as_deref(), Some("1950-02-01 3:04 PM"));
         assert_eq!(read("2049-02-01T03:04Z").as_deref(), Some("2049-02-01 03:04Z"));
-        for text in ["", "30.02.2001", "1.2.3", "1/2", "1/2/2003x", "1 é 2003", "1/2/99999999999"] {
+        for text in ["", "30.02.2001", "1.2.3", "1/2", "1/2/2003x", "1 é 2003", "1 Sept 2003", "1/2/99999999999"] {
             assert_eq!(read(text), None, "{text}");
         }
     }
@@ -128,6 +141,8 @@ mod tests {
     fn serial_numbers_count_from_their_epoch() {
         assert_eq!(from_serial(36922.75, Epoch::Year1900).as_deref(), Some("2001-01-31 18:00:00"));
         assert_eq!(from_serial(35460.0, Epoch::Year1904).as_deref(), Some("2001-01-31 00:00:00"));
+        assert_eq!(from_serial(2_958_465.5, Epoch::Year1900).as_deref(), Some("9999-12-31 12:00:00"));
+        assert_eq!(from_serial(2_958_466.0, Epoch::Year1900), None);
         assert_eq!(from_serial(60.0, Epoch::Year1900), None);
     }
 }

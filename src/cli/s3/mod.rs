@@ -132,8 +132,8 @@ impl Client {
             return Ok(Response::from_parts(head, bytes));
         };
         // Servers differ in the code that they give to a signature from another time.
-        let date = header("date").and_then(|date| chrono::DateTime::parse_from_rfc2822(date).ok());
-        if let Some(actual) = date.map(|date| date.timestamp() - now())
+        let date = header("date").and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
+        if let Some(actual) = date.map(|date| date.timestamp().as_second() - now())
             && matches!(refusal.status, 400 | 403)
             && actual.abs_diff(skew) > SKEW_SECONDS_MAX
         {

@@ -11,7 +11,6 @@ use crate::{
     error::{Error, Result},
     sql::expr::functions::quote::identifier,
 };
-use chrono::DateTime;
 use serde_json::{Value, json};
 
 /// How long ANALYZE waits for the catalog's lock. It has no client that could cancel it.
@@ -70,8 +69,8 @@ impl Statistics {
                 columns.push(column_json(column, known.filter(|known| known.data_type == column.data_type)));
                 self.0.shard().env().yield_if_needed().await;
             }
-            let time = found.and_then(|found| DateTime::from_timestamp_micros(found.gathered_micros));
-            let analyzed_at = time.map(|time| time.format("%Y-%m-%dT%H:%M:%SZ").to_string());
+            let time = found.and_then(|found| jiff::Timestamp::from_microsecond(found.gathered_micros).ok());
+            let analyzed_at = time.map(|time| time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
             let mut shown = json!({ "row_count": found.map(|found| rows(found)), "analyzed_at": analyzed_at });
             shown["columns"] = columns.into();
             Ok(shown)

@@ -19,7 +19,7 @@ use crate::{
     storage::lsm::Stored,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use chrono::{DateTime, NaiveDateTime, TimeDelta};
+use jiff::{Timestamp, civil::DateTime, tz::Offset};
 use serde_json::Value;
 use std::{
     cell::RefCell,
@@ -215,19 +215,17 @@ pub(super) fn name_of(taken_at: u64, place: &Path) -> Result<String> {
 
 /// The beginning of a name, with a time that is not before that of any other name.
 pub(super) fn timed_name(taken_at: u64, names: &[String]) -> Result<String> {
-    let time = i64::try_from(taken_at).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
-    let time = time.ok_or_else(|| Error::internal("the node's clock is out of range"))?.naive_utc();
+    let time = i64::try_from(taken_at).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
+    let time = Offset::UTC.to_datetime(time.ok_or_else(|| Error::internal("the node's clock is out of range"))?);
     let last = names.iter().filter_map(|name| time_in(name)).max();
-    let time = last
-        .filter(|last| *last > time)
-        .and_then(|last| last.checked_add_signed(TimeDelta::seconds(1)))
-        .unwrap_or(time);
-    Ok(format!("{PREFIX}{}", time.format(TIME)))
+    let time =
+        last.filter(|last| *last > time).and_then(|last| last.checked_add(Duration::from_secs(1)).ok()).unwrap_or(time);
+    Ok(format!("{PREFIX}{}", time.strftime(TIME)))
 }
 
 /// Fails if a backup of a past time would become the last one in place of a backup with later data.
 pub(super) fn check_none_later(store: &Store, taken_at: u64) -> Result<()> {
-    let seconds = |name: &str| u64::try_from(time_in(name)?.and_utc().timestamp()).ok();
+    let seconds = |name: &str| u64::try_from(Offset::UTC.to_timestamp(time_in(name)?).ok()?.as_second()).ok();
     let Some(later) =
         store.list("")?.into_iter().rfind(|name| !name.ends_with(PARTIAL) && seconds(name) > Some(taken_at))
     else {
@@ -240,9 +238,9 @@ pub(super) fn check_none_later(store: &Store, taken_at: u64) -> Result<()> {
 }
 
 /// The time in a backup's name.
-pub(super) fn time_in(name: &str) -> Option<NaiveDateTime> {
+pub(super) fn time_in(name: &str) -> Option<DateTime> {
     let time = name.strip_prefix(PREFIX)?.get(..TIME_BYTES)?;
-    NaiveDateTime::parse_from_str(time, TIME).ok()
+    DateTime::strptime(TIME, time).ok()
 }
 
 /// Removes what was cut off, and the complete backups of these names.

@@ -29,7 +29,6 @@ use crate::{
     error::{Error, Result},
     node::Watch,
 };
-use chrono::DateTime;
 use looker::Looker;
 use scrub::{LOOKS_MAX, PAUSE};
 use serde_json::Value;
@@ -157,10 +156,10 @@ async fn look_once(looker: &Looker, core: &Core, subject: &Subject) -> Report {
 
 /// A timestamp as people read it, with what tells it from others of the same millisecond.
 fn when(at: Timestamp) -> Value {
-    let time = i64::try_from(at.millis()).ok().and_then(DateTime::from_timestamp_millis);
+    let time = i64::try_from(at.millis()).ok().and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
     match time {
         _ if at == Timestamp::MIN || at == Timestamp::MAX => Value::Null,
-        Some(time) => Value::from(format!("{}+{}", time.format("%Y-%m-%d %H:%M:%S%.3f"), at.counter())),
+        Some(time) => Value::from(format!("{}+{}", time.strftime("%Y-%m-%d %H:%M:%S%.3f"), at.counter())),
         None => Value::from(at.to_string()),
     }
 }

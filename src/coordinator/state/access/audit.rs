@@ -3,7 +3,6 @@
 //! Anybody can cause failures, so only a number of them is written each second, and the next line after them counts the rest.
 
 use crate::env::{Env, line_log::LineLog};
-use chrono::DateTime;
 use serde::Serialize;
 use std::{
     path::Path,
@@ -99,8 +98,8 @@ impl AuditLog {
                 return;
             }
         }
-        let time = DateTime::from_timestamp_micros(env.wall_micros()).unwrap_or_default();
-        let time = time.format("%Y-%m-%dT%H:%M:%S%.6fZ").to_string();
+        let time = jiff::Timestamp::from_microsecond(env.wall_micros()).unwrap_or_default();
+        let time = time.strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string();
         let append = |event: &AuditEvent| {
             serde_json::to_string(&Line { time: &time, event }).is_ok_and(|line| self.file.append(&line))
         };
