@@ -36,10 +36,10 @@ pub struct Flags {
     #[arg(long, value_name = "RATIO", value_parser = ratio)]
     read_ratio: Option<f64>,
     /// Rows that one request reads, inserts or updates
-    #[arg(long, alias = "batch-size", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
     /// Requests that each client keeps in flight on its connection
-    #[arg(long, alias = "pipeline-depth", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pipeline: u16,
     /// Be one of several processes on the same data, each with its own keys: 2/4 is the second of four
     #[arg(long, value_name = "I/N", value_parser = generator)]
