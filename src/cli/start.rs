@@ -48,9 +48,6 @@ pub struct Start {
     /// TOML file with settings [env: DISTDB_CONFIG]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Accepted for compatibility: the program's code is always on small pages
-    #[arg(long, hide = true)]
-    small_pages: bool,
 }
 
 impl Start {
