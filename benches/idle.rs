@@ -12,6 +12,7 @@ use distdb::{
     catalog::Catalog,
     env::{Env, glommio},
     replication::raft::{self, ReplicaId},
+    rpc,
     shard::{self, Shard},
     sql::{bind::multi_rules::bind_rules, system::SYSTEM_CATALOG},
     storage::{log, lsm},
@@ -77,7 +78,7 @@ async fn measure(env: Env, folder: PathBuf, tablets: u32, time: Duration) -> ((f
 }
 
 fn options(folder: &Path, tablets: u32, sequencer: Arc<Sequencer>) -> shard::Options {
-    let mut mailbox = shard::connect(1);
+    let mut mailbox = rpc::connect(1);
     let dir = folder.join("tablets");
     shard::Options {
         id: ShardId(0),

@@ -18,11 +18,7 @@ use distdb::{
         FragmentRequest, Request, calls,
         codec::{self, Message},
     },
-    sql::{
-        self,
-        expr::Context,
-        plan::{Body, Node},
-    },
+    sql::{self, expr::Context, plan::Node, statement::Body},
     txn::{Expected, ReadView, TableUse},
 };
 use distdb_sim::any_bytes;

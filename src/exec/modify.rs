@@ -26,9 +26,6 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-#[doc(hidden)]
-pub use crate::catalog::duplicate_key;
-
 /// More writes of one row than this, as a GIN index causes, are not compared pair by pair.
 const COMPARED_WRITES_MAX: usize = 64;
 

@@ -201,8 +201,8 @@ mod tests {
     #[test]
     fn an_outage_names_only_tables_that_the_role_may_read() {
         let members = ["a", "b", "c"].map(|name| Member::new(name, ([10, 0, 0, 1], 5000).into(), 1));
-        let topology = Topology::first(members.into(), Catalog::tablets_of_cluster(2), 3);
-        let catalog = Catalog::bootstrap_cluster(Catalog::tablets_of_cluster(2));
+        let topology = Topology::first(members.into(), TabletId::of_new_cluster(2), 3);
+        let catalog = Catalog::bootstrap_cluster(TabletId::of_new_cluster(2));
         let with_nodes = |count: u32| Availability::assess(&topology, &catalog, &[], &[], |node| node.0 <= count);
         let counts = [3, 2, 1].map(with_nodes).map(|found| (found.unavailable.len(), found.under_replicated.len()));
         assert_eq!(counts, [(0, 0), (0, topology.tablets.len()), (topology.tablets.len(), 0)]);

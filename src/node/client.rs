@@ -40,7 +40,6 @@ pub struct Client {
 }
 
 /// Rows of a query, as values.
-#[doc(hidden)]
 pub type Rows = Vec<Vec<Value>>;
 
 thread_local! {

@@ -116,8 +116,6 @@ pub use crate::{
 };
 pub use call::Call;
 pub use client::Client;
-#[doc(hidden)]
-pub use client::Rows;
 pub use local_cluster::{ClusterMember, ClusterOptions, NodeCluster, PartitionStrategy, ReplicationManager};
 pub use progress::{Progress, Watch};
 pub use row::Row;
@@ -136,8 +134,7 @@ use crate::{
     },
     error::{Error, Result},
     observe::metrics::Registry,
-    rpc::Mailbox,
-    shard,
+    rpc::{self, Mailbox},
     txn::Sequencer,
 };
 use at_work::AtWork;
@@ -254,7 +251,7 @@ impl Node {
         let (access, divergent) = (NodeAccess::new(&config.data_dir), recorder::DivergentRows::default());
         let (each, (reports, reported)) = (receivers.into_iter().zip(AtWork::of_cores(shards)), mpsc::channel());
         let (cpus, is_crowded) = pinning::choose(&config, cores, cluster.as_deref())?;
-        for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(shard::connect(shards)).zip(each) {
+        for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(rpc::connect(shards)).zip(each) {
             let start = serve::Start {
                 id: ShardId(number),
                 config: NodeConfig { cpus: cpus.clone(), ..config.clone() },

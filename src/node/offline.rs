@@ -8,6 +8,7 @@ use crate::{
     control::SystemRows,
     env::Env,
     error::{Error, Result},
+    rpc,
     shard::{self, Shard},
     storage::lsm::{Direction, Lsm, View},
     txn::Sequencer,
@@ -29,7 +30,7 @@ impl Offline<'_> {
         let config = NodeConfig { cores: shards.into(), ..self.config.clone() };
         let sequencer = Arc::new(Sequencer::new(shards));
         sequencer.history().hold();
-        let options = (0..).map(ShardId).zip(shard::connect(shards)).map(|(id, mailbox)| {
+        let options = (0..).map(ShardId).zip(rpc::connect(shards)).map(|(id, mailbox)| {
             let mut options = serve::shard_options(&config, id, &sequencer, None, mailbox);
             (self.adjust)(&mut options);
             options

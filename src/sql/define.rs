@@ -5,16 +5,14 @@ use crate::{
     catalog::{Engine, Index, MultiOptions, Placement, TableKind},
     sql::{
         parse::CreateFromQuery,
-        syntax::{Edit, access::AccessStatement},
+        syntax::{
+            Edit,
+            access::AccessStatement,
+            table_change::{AlterTable, ColumnDefinition, OnCommit},
+        },
     },
 };
 use std::sync::Arc;
-
-#[doc(hidden)]
-pub use super::syntax::table_change::{
-    AlterTable, ColumnChange, ColumnDefinition, ForeignKeyDefinition, Generation, KeyDefinition, LikeOptions, OnCommit,
-    Triggers, TypeChange,
-};
 
 /// A change of the catalog.
 #[derive(Clone, Debug)]

@@ -17,7 +17,8 @@ mod words;
 
 use super::{
     execute::{Measurements, SubplanMeasurements},
-    plan::{Node, Statement, SubplanRuns},
+    plan::{Node, SubplanRuns},
+    statement::Statement,
 };
 use crate::base::ids::NodeId;
 use shown::Cursor;

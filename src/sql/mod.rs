@@ -15,7 +15,6 @@ pub mod explain;
 pub mod keys;
 pub mod own_rows;
 pub mod parse;
-pub mod plan;
 pub mod policy_reads;
 mod prelude;
 mod prepare;
@@ -30,7 +29,7 @@ pub mod utility;
 
 pub use bind::BindContext;
 pub use distdb_exec::sql::{
-    bounds, execute, expr, inverted, keywords, modify, mutation, names, point, record, routing, settings, spans,
+    bounds, execute, expr, inverted, keywords, modify, mutation, names, plan, point, record, routing, settings, spans,
     statistics,
 };
 pub use distdb_optimizer::optimize;

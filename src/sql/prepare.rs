@@ -11,8 +11,7 @@ use super::{
     own_rows::{self, OwnRows},
     parse::{Parsed, Tree},
     plan::{
-        Body, ChangeFound, ConflictUpdate, Delete, Explain, Insert, MultiUse, OnConflict, PointRead, Statement,
-        Subplan, Update,
+        ChangeFound, ConflictUpdate, Delete, Insert, OnConflict, PointRead, Subplan, Update,
         estimate::Estimate,
         expressions::{data_type, needs_coordinator},
         logical::Logical,
@@ -23,7 +22,7 @@ use super::{
     policy_reads::PolicyReads,
     prelude,
     program::Program,
-    statement::{Writes, locked_tables},
+    statement::{Body, Explain, MultiUse, Statement, Writes, locked_tables},
     utility::{Copy, CopySource, Utility},
 };
 use crate::{

@@ -7,11 +7,9 @@ use crate::{
         types::DeclaredType,
     },
     catalog,
+    sql::syntax::utility::{Enclosing, TransactionModes, Travel},
 };
 use std::sync::Arc;
-
-#[doc(hidden)]
-pub use super::syntax::utility::{Enclosing, Isolation, TransactionModes, Travel};
 
 /// A utility statement.
 #[derive(Clone, Debug)]
@@ -166,7 +164,7 @@ pub enum CopySource {
     /// A table and positions of the columns in the stream's order.
     Table { table: Arc<catalog::Table>, columns: Vec<usize> },
     /// COPY (query) TO.
-    Query(Box<super::plan::Statement>),
+    Query(Box<super::statement::Statement>),
 }
 
 /// Formats of COPY.

@@ -262,7 +262,7 @@ pub fn sql(bytes: &[u8]) {
 }
 
 /// The plan of a statement over a catalog of which nothing is known.
-pub fn prepare(parsed: &sql::parse::Parsed, catalog: &Catalog) -> Result<sql::plan::Statement> {
+pub fn prepare(parsed: &sql::parse::Parsed, catalog: &Catalog) -> Result<sql::statement::Statement> {
     let context = sql::BindContext {
         catalog,
         database: catalog.database("distdb").map(|database| database.id).unwrap_or_default(),

@@ -38,4 +38,4 @@ mod units;
 
 // The files that are included from other crates import these as they do there.
 #[cfg(test)]
-use distdb::{base, catalog, env, error, shard, sql, storage, txn};
+use distdb::{base, catalog, env, error, rpc, shard, sql, storage, txn};

@@ -46,12 +46,10 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
-    /// The second path that it gives an item: in the folder's root, or hidden at the place that the item has moved from. Such an
-    /// import does not count. Each use of the second path counts as an import from the item's real module.
+    /// The second path that it gives an item in the folder's root. Such an import does not count. Each use of the second path counts
+    /// as an import from the item's real module.
     fn alias(&self) -> Option<Path> {
-        let item = self.source.live[..self.offset].rsplit(';').next()?.trim_start();
-        let is_alias = self.from.len() == 1 || item.starts_with("#[doc(hidden)]\npub use ");
-        is_alias.then(|| self.from.iter().chain(self.to.last()).cloned().collect())
+        (self.from.len() == 1).then(|| self.from.iter().chain(self.to.last()).cloned().collect())
     }
 }
 
@@ -116,8 +114,6 @@ fn canaries() {
         "coordinator::dml->session 1"
     );
     assert_eq!(found(&[root, ("coordinator/dml/mod", "use super::Coordinator;")]), "coordinator::dml->Coordinator 1");
-    let moved = ("sql/plan/mod", "#[doc(hidden)]\npub use super::statement::Body;");
-    assert_eq!(found(&[moved, ("sql/execute/mod", "use super::plan::Body;")]), "sql::execute->statement 1");
     assert!(check(&Source::new("src/sql/helpers.rs", "fn a() {}")).is_some());
     assert!(check(&Source::new("src/sql/bind/helpers.rs", "fn a() {}")).is_none());
 }

@@ -188,12 +188,6 @@ impl Catalog {
         Catalog::spread(TabletId(0), tablets, usize::from(SQL_PARTITIONS_PER_SHARD) * usize::from(shards))
     }
 
-    /// The system tablet and so many others, for programs of earlier releases.
-    #[doc(hidden)]
-    pub fn tablets_of_cluster(tablets: u32) -> impl Iterator<Item = TabletId> {
-        TabletId::of_new_cluster(tablets)
-    }
-
     /// The catalog of a new cluster with these tablets.
     pub fn bootstrap_cluster(tablets: impl IntoIterator<Item = TabletId>) -> Catalog {
         let tablets: Vec<TabletId> = tablets.into_iter().filter(|tablet| *tablet != CLUSTER_SYSTEM_TABLET).collect();

@@ -26,11 +26,10 @@ use crate::{
             new_values::exclusion_index,
             stored::{Purpose, Row, store_expression},
         },
-        define::ColumnChange,
         keys,
         syntax::{
             table::Exclusion,
-            table_change::{ForeignKeyDefinition, KeyDefinition},
+            table_change::{ColumnChange, ForeignKeyDefinition, KeyDefinition},
         },
     },
 };

@@ -50,7 +50,7 @@ use crate::{
     sql::{
         define::Define,
         edit::MISSING_TEMPORARY_SCHEMA,
-        plan::{Body, Statement},
+        statement::{Body, Statement},
         syntax::{access::AccessStatement, table_change::AlterTable},
     },
 };

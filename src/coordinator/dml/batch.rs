@@ -42,8 +42,8 @@ use crate::{
     },
     sql::{
         expr::Context,
-        plan::Statement,
         program::{ChangeProgram, InsertProgram, Program, change::is_short, read::Arguments},
+        statement::Statement,
     },
     tablet::reads::{BatchView, REPLY_BYTES},
     txn::{Broken, TableUse},

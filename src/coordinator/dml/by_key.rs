@@ -24,8 +24,9 @@ use crate::{
     },
     sql::{
         expr::Context,
-        plan::{Body, Delete, Statement, Update},
+        plan::{Delete, Update},
         program::{ChangeProgram, change::Applied},
+        statement::{Body, Statement},
     },
 };
 use std::sync::Arc;

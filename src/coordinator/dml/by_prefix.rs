@@ -19,8 +19,9 @@ use crate::{
     },
     sql::{
         expr::Context,
-        plan::{Body, Delete, Statement, Update},
+        plan::{Delete, Update},
         program::ChangeProgram,
+        statement::{Body, Statement},
     },
 };
 use std::sync::Arc;

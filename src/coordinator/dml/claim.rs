@@ -20,8 +20,8 @@ use crate::{
         row_change::{ChangeRef, ClaimOutcome, RowStep, is_unknown_program},
     },
     sql::{
-        plan::Statement,
         program::{ClaimProgram, change::Applied},
+        statement::Statement,
     },
 };
 

@@ -159,7 +159,7 @@ pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<
         (CopySource::Query(statement), _) => {
             let columns = statement.fields.iter().map(|field| (field.name.clone(), field.data_type)).collect();
             match &statement.body {
-                sql::plan::Body::Query(node) => {
+                sql::statement::Body::Query(node) => {
                     let mut stream = start_copy_out(execution, node, None, columns, &copy.options, context).await?;
                     if is_locking_copy(copy)
                         && let CopyStream::Out(out) = &mut stream
@@ -173,7 +173,7 @@ pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<
                     }
                     Ok(stream)
                 }
-                sql::plan::Body::PointRead(read) => {
+                sql::statement::Body::PointRead(read) => {
                     let batch = point_read(execution, statement, &context).await?;
                     let types = read.types.clone();
                     let rows = (0..batch.rows).map(|row| literals(&batch, row, &types)).collect();

@@ -16,7 +16,7 @@ use crate::{
     error::Result,
     kv::Level,
     sql::{
-        plan::{Body, Statement},
+        statement::{Body, Statement},
         utility::{Copy, CopySource, Utility},
     },
 };

@@ -53,8 +53,8 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::Context,
-        plan::Body,
         program::{Program, change::Applied},
+        statement::Body,
     },
 };
 use std::sync::Arc;

@@ -32,8 +32,9 @@ use crate::{
     },
     sql::{
         expr::{Context, Expr, constant, host::HostCall},
-        plan::{Body, Insert, Node, Statement, write::WritePlan},
+        plan::{Insert, Node, write::WritePlan},
         program::InsertProgram,
+        statement::{Body, Statement},
     },
     txn::{Expected, TableUse, TableUses},
 };

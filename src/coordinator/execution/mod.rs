@@ -27,9 +27,10 @@ use crate::{
     sql::{
         execute::Clock,
         expr::{Context, Expr},
-        plan::{MultiUse, Node, Targets, table_of},
+        plan::{Node, Targets, table_of},
         point,
         policy_reads::PolicyReads,
+        statement::MultiUse,
     },
     txn::{ReadView, SchemaVersion},
 };

@@ -28,8 +28,9 @@ use crate::{
         access::Need,
         execute::{Executor, Step},
         expr::{Context, Expr},
-        plan::{Body, Bound, Gather, MultiUse, Node, Scan, Statement, Targets, logical::scan_types},
+        plan::{Bound, Gather, Node, Scan, Targets, logical::scan_types},
         point::locate,
+        statement::{Body, MultiUse, Statement},
     },
 };
 use std::{cell::RefCell, collections::VecDeque, sync::Arc};

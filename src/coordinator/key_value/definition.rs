@@ -16,10 +16,7 @@ use crate::{
     coordinator::{Coordinator, Principal, Session},
     error::{Error, Result},
     kv::records::Retry,
-    sql::{
-        bind::is_placement_option,
-        expr::functions::quote::{identifier, literal},
-    },
+    sql::{bind::is_placement_option, expr::functions::quote::identifier, names::literal},
 };
 use serde::Serialize;
 use std::{collections::BTreeSet, sync::Arc};

@@ -20,7 +20,7 @@ use crate::{
         vacuum::maintain,
     },
     error::{Error, Result},
-    sql::{plan::Body, utility::Utility},
+    sql::{statement::Body, utility::Utility},
 };
 
 /// Runs the statement, and gives its rows.

@@ -19,8 +19,8 @@ use crate::{
     sql::{
         execute::memory::Held,
         expr::{self, Expr, SessionFacts},
-        plan::Statement,
         program::Simple,
+        statement::Statement,
         syntax::program::Sql,
     },
 };

@@ -31,8 +31,9 @@ use crate::{
         execute::memory::Held,
         expr::{Context, Expr, SessionFacts, functions::check_length},
         parse::{Script, names_in},
-        plan::{Body, Node, Statement},
+        plan::Node,
         program::Simple,
+        statement::{Body, Statement},
         syntax::{
             program::{Declared, Program, Rows, Sql, Target},
             variables::Variables,

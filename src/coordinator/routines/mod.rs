@@ -58,7 +58,7 @@ impl Runtime for Routines {
     fn serve<'a>(&'a self, execution: &'a mut Execution<'_>, call: HostCall) -> Served<'a, Value> {
         match call {
             HostCall::Sequence(call) => {
-                let is_for_multi = execution.state.admission.multi_use() == crate::sql::plan::MultiUse::Only;
+                let is_for_multi = execution.state.admission.multi_use() == crate::sql::statement::MultiUse::Only;
                 Box::pin(execution.connection.sequences.serve(execution.connection, call, is_for_multi))
             }
             HostCall::Subquery { number, context, is_early } => {

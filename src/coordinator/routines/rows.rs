@@ -15,12 +15,7 @@ use crate::{
     },
     error::{Error, Result},
     fragment::scratch::RowStore,
-    sql::{
-        execute::memory::Held,
-        expr::host::SetHandle,
-        parse::Tree,
-        plan::{Body, Node},
-    },
+    sql::{execute::memory::Held, expr::host::SetHandle, parse::Tree, plan::Node, statement::Body},
 };
 
 /// Where a routine cannot end its transaction, PostgreSQL fetches so many rows of a loop at first, and then at a time.

@@ -14,7 +14,8 @@ use crate::{
     },
     sql::{
         parse::normalize::{self, Constants, SHOWN_BYTES_MAX},
-        plan::{Body, Node, Statement},
+        plan::Node,
+        statement::{Body, Statement},
     },
 };
 use std::{

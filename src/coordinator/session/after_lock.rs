@@ -6,7 +6,7 @@ use crate::{
     base::boxed::boxed,
     error::{Error, Result},
     sql::{
-        plan::{Body, MultiUse},
+        statement::{Body, MultiUse},
         utility::Utility,
     },
 };

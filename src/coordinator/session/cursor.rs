@@ -34,11 +34,7 @@ use crate::{
         },
     },
     error::{Error, Result},
-    sql::{
-        plan::{Body, Field},
-        syntax::utility::Travel,
-        utility::Utility,
-    },
+    sql::{plan::Field, statement::Body, syntax::utility::Travel, utility::Utility},
 };
 use std::{rc::Rc, sync::Arc};
 

@@ -29,8 +29,8 @@ use crate::{
             literal_roles::{Role, roles, with_parameters},
             shape::Shape,
         },
-        plan::Statement,
         program::ReadProgram,
+        statement::Statement,
     },
 };
 use std::rc::Rc;

@@ -14,7 +14,7 @@ use crate::{
     error::Result,
     sql::{
         parse::{Parsed, Script, Tree},
-        plan::Body,
+        statement::Body,
     },
 };
 

@@ -19,7 +19,8 @@ use crate::{
     sql::{
         execute::memory::Held,
         parse::{Parsed, Tree},
-        plan::{Body, ChangeFound, Field, Statement},
+        plan::{ChangeFound, Field},
+        statement::{Body, Statement},
         utility::Utility,
     },
 };

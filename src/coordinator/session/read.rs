@@ -14,7 +14,7 @@ use crate::{
         read::{ReadRows, is_read, start_read},
     },
     error::{Error, Result},
-    sql::plan::Statement,
+    sql::statement::Statement,
     txn::is_moved,
 };
 

@@ -25,7 +25,7 @@ use crate::{
     },
     error::{Effect, Error, Result},
     kv::{Level, closed},
-    sql::plan::MultiUse,
+    sql::statement::MultiUse,
     txn::is_interrupted,
 };
 use std::time::Duration;

@@ -38,8 +38,8 @@ use crate::{
         self,
         expr::Context,
         parse::Tree,
-        plan::{Body, Explain},
         program::Program,
+        statement::{Body, Explain},
         utility::Utility,
     },
 };

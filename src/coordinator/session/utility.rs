@@ -26,8 +26,8 @@ use crate::{
     sql::{
         self,
         expr::cast::{CastContext, cast_context},
-        plan::Body,
         settings::FOR_TOOLS,
+        statement::Body,
         syntax::utility::{Enclosing, Isolation, TransactionModes},
         utility::{Listing, Utility},
     },

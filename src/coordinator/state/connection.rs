@@ -34,7 +34,7 @@ use crate::{
         self,
         access::{Actor, Scope},
         expr::SessionFacts,
-        plan::Statement,
+        statement::Statement,
     },
 };
 use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};

@@ -9,8 +9,7 @@ use crate::{
     sql::{
         access::Need,
         define::Define,
-        plan::{Body, Statement},
-        statement::Writes,
+        statement::{Body, Statement, Writes},
         syntax::table_change::AlterTable,
         utility::Utility,
     },

@@ -13,6 +13,7 @@ use crate::{
     env::{Task, TaskClass},
     rpc::{ToTablet, calls},
     tablet::Call,
+    txn::{Decision, LoadStep, ReadView},
 };
 
 /// A transaction that loads.

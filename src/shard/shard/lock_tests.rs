@@ -8,6 +8,7 @@ use crate::{
     base::{ids::TransactionId, limits, write::Write},
     env::{Task, TaskClass},
     rpc::calls,
+    txn::{Decision, ReadView},
 };
 use std::time::Duration;
 

@@ -31,38 +31,6 @@ pub use monitor::NodeReporter;
 pub use monitor::node_links;
 pub use server::Server;
 
-// The former paths of items that have moved to lower layers.
-#[doc(hidden)]
-pub use crate::{
-    control::OVERDUE,
-    fragment::{FragmentStream, scratch},
-    kv::Registration as Begun,
-    rpc::{
-        FragmentRequest, Mailbox, Modify, ModifyKind, Request, Reread, Response, Status, Stop, Summary, codec as wire,
-        connect,
-    },
-    tablet::{Clock, raft as replicas, tree_missing},
-    txn::{Decision, LoadStep, Outcome, ReadView, Scan, SchemaVersion, Sequencer, Snapshot, Step, TableUse},
-};
-
-#[doc(hidden)]
-pub mod fragment {
-    pub use crate::{
-        base::join::{join_all, try_join_all},
-        fragment::FragmentStream,
-        rpc::{FragmentRequest, Modify, ModifyKind, Summary},
-    };
-}
-
-#[doc(hidden)]
-pub mod nodes {
-    pub use crate::{
-        control::{Pulse, join as newcomer, topology_file as kept},
-        rpc::{Heartbeat as SignOfLife, Network as Nodes, NodeOptions as Options},
-        shard::Server,
-    };
-}
-
 use self::dispatch::Dispatch;
 use crate::{
     base::{
@@ -77,18 +45,19 @@ use crate::{
     error::{Error, Result},
     fragment::{Fragments, scratch::Scratch},
     kv::Kv,
-    rpc::{Dispatcher, NodeOptions, Router, calls},
+    rpc::{Dispatcher, Mailbox, NodeOptions, Router, Status, calls},
     sql::{execute::memory::Budget, expr::system_catalog::SystemCatalog, modify::Layout},
     storage::{
         log::{self, Log},
         lsm,
     },
     tablet::{
-        self, TabletSet, Upkeep,
+        self, Clock, TabletSet, Upkeep,
         multi::{BindRules, IndexKey},
+        raft,
     },
     transport::Transport,
-    txn::{self, Transactions},
+    txn::{self, Sequencer, Snapshot, Transactions},
 };
 use std::{
     cell::RefCell,
@@ -107,7 +76,7 @@ pub struct Options {
     /// The node's name in the topology of a single node.
     pub node_name: String,
     pub zone: Option<crate::base::zone::Zone>,
-    /// Its ends of the queues that [`connect`] made for all cores.
+    /// Its ends of the queues that [`connect`](crate::rpc::connect) made for all cores.
     pub mailbox: Mailbox,
     /// One for all cores of the node.
     pub sequencer: Arc<Sequencer>,
@@ -119,7 +88,7 @@ pub struct Options {
     /// Memory of all statements, beside the buffers of the transactions.
     pub statements_bytes_max: usize,
     /// `None` on a node that is alone.
-    pub replication: Option<replicas::Options>,
+    pub replication: Option<raft::Options>,
     /// The catalog until a stored one is installed.
     pub catalog: Arc<Catalog>,
     /// The catalog functions. The shard installs them before it decodes a call.

@@ -141,8 +141,6 @@ pub use lock_keys::{KeyState, LockRequest};
 pub use lock_names::{AdvisoryKey, LockInfo, LockTarget};
 pub use newest_catalog::NewestCatalog;
 pub use offline::OfflineReplica;
-#[doc(hidden)]
-pub use ownership::{MigrationToken as Courier, Ownership as Holdings};
 pub use ownership::{MigrationToken, Ownership, Span};
 pub use pages::{Page, Wanted};
 pub use partition_maps::PartitionMap;

@@ -13,7 +13,7 @@ use crate::{
     error::Result,
     sql::{
         define::{CreateTable, Define},
-        plan::{Body, Statement},
+        statement::{Body, Statement},
         syntax::table_change::AlterTable,
         system::placement,
         utility::Utility,

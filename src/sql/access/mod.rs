@@ -23,9 +23,6 @@ use crate::{
     },
 };
 
-#[doc(hidden)]
-pub use super::syntax::access as statement;
-
 pub use super::actor::{Actor, Need, Scope};
 pub use super::resolve::objects::find_role;
 pub use authorize::{check, check_needs};

@@ -6,8 +6,8 @@ use crate::{
     error::Result,
     sql::{
         expr::{self, Context, Expr, function::Volatility},
-        plan::{Body, Node, expressions::needs_coordinator},
-        statement::Statement,
+        plan::{Node, expressions::needs_coordinator},
+        statement::{Body, Statement},
     },
 };
 

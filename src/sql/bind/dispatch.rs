@@ -18,7 +18,7 @@ use crate::{
         define::Define,
         names,
         parse::{ExplainTree, Tree},
-        plan::{ExplainFormat, ExplainShape},
+        statement::{ExplainFormat, ExplainShape},
         utility::Utility,
     },
 };

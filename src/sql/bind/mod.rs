@@ -122,10 +122,11 @@ use super::{
     expr::{Aggregate, Expr},
     parse::{Parsed, SourceText},
     plan::{
-        ExplainShape, Field, OnConflict,
+        Field, OnConflict,
         logical::{BoundSubplan, Logical},
         write::PolicyChecks,
     },
+    statement::ExplainShape,
 };
 use crate::{
     base::{
@@ -144,7 +145,6 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 use subquery::Around;
 use with::With;
 
-pub use super::builtin::type_names::data_type as ast_type;
 pub use context::{BindContext, BindState};
 pub use ddl::placement::is_placement_option;
 

@@ -4,7 +4,8 @@ use super::Bound;
 use crate::{
     base::types::{DataType, TypeKind},
     sql::{
-        plan::{ExplainFormat, Field},
+        plan::Field,
+        statement::ExplainFormat,
         utility::{Listing, Utility},
     },
 };

@@ -9,7 +9,8 @@ use crate::{
     sql::{
         execute::output_types,
         expr::Expr,
-        plan::{AggregateMode, Body, JoinKind, Node, Statement, coordinated::Nesting},
+        plan::{AggregateMode, JoinKind, Node, coordinated::Nesting},
+        statement::{Body, Statement},
     },
 };
 use std::collections::BTreeSet;

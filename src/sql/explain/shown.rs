@@ -18,11 +18,12 @@ use crate::{
         execute::{Measured, Measurements, NO_TABLET, Sent, output_types},
         expr::{Aggregate, Expr},
         plan::{
-            AggregateMode, Body, Generator, JoinKind, Node, OnConflict, PointRead, Scan, SortKey, Statement, Subplan,
+            AggregateMode, Generator, JoinKind, Node, OnConflict, PointRead, Scan, SortKey, Subplan,
             coordinated::{Batched, Batching, Incremental, Lateral, Nesting},
             estimate::Estimate,
             write::Change,
         },
+        statement::{Body, Statement},
     },
 };
 use std::fmt;

@@ -67,7 +67,7 @@ mod walk;
 mod weight;
 pub(crate) mod zones;
 
-use super::keywords;
+use super::{keywords, syntax::utility::UtilityTree};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
@@ -78,11 +78,6 @@ use sqlparser::{ast, dialect::PostgreSqlDialect, parser::Parser, tokenizer::Toke
 use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc};
 use tokens::{OddNames, Tokens};
 
-#[doc(hidden)]
-pub use super::syntax::{
-    copy::{CopyOptionValue, CopyTree},
-    utility::{AnalyzeTree, SetScope, SettingValue, UtilityTree},
-};
 pub(super) use deferred::{is_deferred, items, rows, with_expression_at};
 pub use script::Script;
 pub use source::Source as SourceText;

@@ -4,8 +4,9 @@ use crate::sql::{
     BindContext,
     define::Define,
     explain, parse,
-    plan::{Body, ExplainFormat, Statement, statistics::Statistics},
+    plan::statistics::Statistics,
     prepare,
+    statement::{Body, ExplainFormat, Statement},
     syntax::table_change::AlterTable,
 };
 use crate::{

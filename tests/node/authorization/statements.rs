@@ -11,11 +11,8 @@ use crate::{
 use distdb::{
     catalog::Catalog,
     sql::{
-        self, BindContext,
-        access::{Actor, statement::AccessStatement as A},
-        define::Define as D,
-        plan::{Body as B, statistics::Unknown},
-        utility::Utility as U,
+        self, BindContext, access::Actor, define::Define as D, plan::statistics::Unknown, statement::Body as B,
+        syntax::access::AccessStatement as A, utility::Utility as U,
     },
 };
 use postgres::Client;

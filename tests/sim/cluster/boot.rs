@@ -29,7 +29,7 @@ use distdb::{
         serve::{self, Start},
     },
     observe::metrics::Registry,
-    shard,
+    rpc, shard,
     storage::{log, lsm},
     txn::{self, Sequencer},
 };
@@ -127,7 +127,7 @@ impl Boot {
         let (reports, reported) = mpsc::channel();
         let (mut envs, transactions) = (Vec::new(), TransactionRegistry::default());
         let each = receivers.into_iter().zip(AtWork::of_cores(cores));
-        for ((id, mailbox), (receiver, at_work)) in shard::connect(cores).into_iter().enumerate().zip(each) {
+        for ((id, mailbox), (receiver, at_work)) in rpc::connect(cores).into_iter().enumerate().zip(each) {
             let start = Start {
                 certificates: Default::default(),
                 transactions: transactions.clone(),

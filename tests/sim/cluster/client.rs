@@ -98,7 +98,7 @@ impl Client {
     }
 }
 
-fn show(rows: &distdb::node::Rows) -> String {
+fn show(rows: &distdb::node::client::Rows) -> String {
     let rows = rows.iter().map(|row| {
         let values: Vec<String> = row.iter().map(|value| format!("{value:?}")).collect();
         values.join(" ")

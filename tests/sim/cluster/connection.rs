@@ -9,7 +9,7 @@ use distdb::{
     coordinator::{Session, Startup},
     env::{Env, TaskClass, signal::Signal},
     error::{Effect, Error},
-    node::{Rows, client::run_script},
+    node::client::{Rows, run_script},
 };
 use std::{
     cell::{Cell, RefCell},

@@ -2,7 +2,7 @@
 
 use distdb::{
     base::{
-        ids::NodeId,
+        ids::{NodeId, TabletId},
         modes::{
             Failover,
             Quorum::{self, All, Majority, One},
@@ -20,7 +20,7 @@ fn cluster(layout: &str) -> Topology {
         zone: Zone::parse(&zone.to_string()),
         ..Member::new("n", ([10, 0, 0, 1], 5000).into(), 1)
     };
-    Topology::first(layout.chars().map(member).collect(), Catalog::tablets_of_cluster(1), layout.len())
+    Topology::first(layout.chars().map(member).collect(), TabletId::of_new_cluster(1), layout.len())
 }
 
 /// Whether a tablet that the first node leads is unavailable and loses writes without the first `lost` nodes.
@@ -34,7 +34,7 @@ fn verdict(layout: &str, pool: Pool, lost: u32, multi: Option<&MultiOptions>) ->
 
 #[test]
 fn raft_needs_a_working_majority_outside_the_zone() {
-    let catalog = Catalog::bootstrap_cluster(Catalog::tablets_of_cluster(1));
+    let catalog = Catalog::bootstrap_cluster(TabletId::of_new_cluster(1));
     for (layout, down, fatal) in
         [("abc", 0, ""), ("abc", 1, "bc"), ("aab", 0, "a"), ("aabc", 0, "a"), ("aabbc", 0, ""), ("ab?", 0, "ab")]
     {

@@ -23,8 +23,9 @@ use crate::{
     kv::{Level, reads},
     sql::{
         access::Need,
-        plan::{Body, Insert, MultiUse, Node, Statement, table_of},
+        plan::{Insert, Node, table_of},
         point::{locate, only_row},
+        statement::{Body, MultiUse, Statement},
     },
     txn::{Broken, ReadView, stale_snapshot},
 };

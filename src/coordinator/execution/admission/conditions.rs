@@ -6,7 +6,7 @@
 use crate::{
     coordinator::{execution::plan::pinned, state::connection::Connection},
     error::Result,
-    sql::plan::{Body, MultiUse, Statement},
+    sql::statement::{Body, MultiUse, Statement},
 };
 
 /// What has to be dealt with before a plan runs. Its users destructure it without `..`, so each has to answer for a new field.

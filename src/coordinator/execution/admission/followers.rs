@@ -13,7 +13,8 @@ use crate::{
     },
     sql::{
         access::Need,
-        plan::{Body, Node, Statement},
+        plan::Node,
+        statement::{Body, Statement},
     },
     txn::ReadView,
 };

@@ -5,7 +5,7 @@ use crate::{
     error::Result,
     kv::Level,
     sql::{
-        plan::{Body, Statement},
+        statement::{Body, Statement},
         utility::Utility,
     },
 };

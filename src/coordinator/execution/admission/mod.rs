@@ -23,8 +23,8 @@ use crate::{
     kv::closed::ClosedSnapshot,
     sql::{
         expr::context::Draws,
-        plan::{Body, MultiUse, Statement},
         policy_reads::{PolicyReads, SettingReads},
+        statement::{Body, MultiUse, Statement},
         utility::Utility,
     },
     txn::Broken,

@@ -37,10 +37,11 @@ use crate::{
         },
         modify::unique_positions,
         plan::{
-            Body, Field, Node, Statement,
+            Field, Node,
             coordinated::Operation,
             expressions::{any, walk},
         },
+        statement::{Body, Statement},
     },
     txn::ReadView,
 };

@@ -5,7 +5,7 @@ use crate::{
     coordinator::execution::Execution,
     error::Result,
     kv::outcomes::{self, OutcomeRow, Status},
-    sql::{expr::functions::transactions::OutcomeCall, plan::MultiUse},
+    sql::{expr::functions::transactions::OutcomeCall, statement::MultiUse},
 };
 
 /// Answers one call.

@@ -54,7 +54,7 @@ use crate::{
             functions::{full_text, redundant_updates},
         },
         parse::{Parsed, Script, Tree},
-        plan::{Body, Statement},
+        statement::{Body, Statement},
         syntax::variables::Variables,
     },
 };

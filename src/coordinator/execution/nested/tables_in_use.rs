@@ -12,7 +12,7 @@ use crate::{
         },
     },
     error::{Error, Result},
-    sql::plan::{Body, Statement},
+    sql::statement::{Body, Statement},
 };
 use std::rc::Rc;
 

@@ -14,7 +14,7 @@ use crate::{
     },
     error::{Error, Result},
     kv::{Level, ReadSet},
-    sql::plan::Statement,
+    sql::statement::Statement,
     txn::Snapshot,
 };
 use std::rc::Rc;

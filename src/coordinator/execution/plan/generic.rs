@@ -10,10 +10,11 @@ use crate::{
         expr::{Expr, function::AggregateFunction},
         parse::names_in,
         plan::{
-            Body, Bound, Node, Scan, Statement,
+            Bound, Node, Scan,
             expressions::{columns_of, conjuncts, walk},
         },
         program::Program,
+        statement::{Body, Statement},
     },
 };
 use std::mem::discriminant;

@@ -40,9 +40,10 @@ use crate::{
         optimize::parameters::{Given, PlanChoice},
         parse::Parsed,
         plan::{
-            Field, MultiUse, Statement,
+            Field,
             statistics::{Parallelism, Statistics},
         },
+        statement::{MultiUse, Statement},
     },
 };
 use plan_size::plans_of;

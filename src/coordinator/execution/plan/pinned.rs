@@ -11,7 +11,7 @@ use crate::{
     kv::concurrent_change,
     sql::{
         access::Need,
-        plan::{Body, Statement},
+        statement::{Body, Statement},
     },
 };
 use std::sync::Arc;

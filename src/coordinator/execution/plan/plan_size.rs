@@ -3,7 +3,8 @@
 use super::CachedPlan;
 use crate::sql::{
     parse,
-    plan::{Body, Node, Statement, expressions::walk},
+    plan::{Node, expressions::walk},
+    statement::{Body, Statement},
 };
 
 const STATEMENT_BYTES: usize = 4 << 10;

@@ -9,8 +9,8 @@ use crate::{
         self,
         execute::{Clock, Measured, Measurements, SubplanMeasurements},
         expr::Context,
-        plan::{Body, Explain, ExplainFormat, Statement},
         program::Program,
+        statement::{Body, Explain, ExplainFormat, Statement},
     },
 };
 use std::{rc::Rc, sync::Arc, time::Duration};

@@ -23,7 +23,8 @@ use crate::{
     sql::{
         execute::SubplanMeasurements,
         expr::Context,
-        plan::{Statement, Subplan, SubplanKind, SubplanRuns},
+        plan::{Subplan, SubplanKind, SubplanRuns},
+        statement::Statement,
     },
     txn::ReadView,
 };

@@ -16,7 +16,7 @@ use crate::{
         program::{self, Mode, Reads, Run},
     },
     kv::reads,
-    sql::{plan::Statement, program::ReadProgram},
+    sql::{program::ReadProgram, statement::Statement},
 };
 
 /// Whether a statement that is about to run would need the timestamp oracle, and [`read_without_oracle`] may do instead.

@@ -20,8 +20,8 @@ use crate::{
     kv::{followers::has_followers, reads},
     sql::{
         expr::Context,
-        plan::{Body, Statement},
         program::{Program, ReadProgram},
+        statement::{Body, Statement},
     },
     txn::{ReadView, Snapshot, is_moved},
 };

@@ -35,11 +35,12 @@ use crate::{
     sql::{
         execute::memory::Held,
         expr::{Context, Expr},
-        plan::{Body, Bound, Node, Statement, coordinated::Nesting, expressions::of_aggregate},
+        plan::{Bound, Node, coordinated::Nesting, expressions::of_aggregate},
         program::{
             is_plain,
             read::{NODES_MAX, plain_query},
         },
+        statement::{Body, Statement},
     },
     tablet::reads::BatchView,
     txn::{Broken, ReadView},

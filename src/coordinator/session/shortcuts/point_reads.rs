@@ -37,8 +37,8 @@ use crate::{
     },
     sql::{
         execute::memory::{Budget, Held},
-        plan::Statement,
         program::read::{Arguments, KeyRead, Source, Step},
+        statement::Statement,
     },
     tablet::{
         LocalRead,

@@ -19,7 +19,8 @@ use crate::{
         bind::literal_values::LiteralReader,
         execute::memory::Held,
         parse::{Parsed, shape::Shape},
-        plan::{Field, Statement},
+        plan::Field,
+        statement::Statement,
     },
     txn::Broken,
 };

@@ -12,7 +12,8 @@ use crate::{
     sql::{
         execute::memory::Held,
         expr::functions::locks::locked_table,
-        plan::{Body, Field, Node, coordinated::Nesting, expressions::walk},
+        plan::{Field, Node, coordinated::Nesting, expressions::walk},
+        statement::Body,
     },
 };
 use std::{

@@ -13,7 +13,7 @@ use crate::{
     coordinator::state::{connection::Connection, constraints::ConstraintModes},
     error::{Effect, Error, Result},
     kv::{Level, outcomes::OutcomeRow},
-    sql::{access::Need, plan::Statement},
+    sql::{access::Need, statement::Statement},
 };
 
 /// What [`Connection::hold_settings`] has saved of the open transaction, if there was one.

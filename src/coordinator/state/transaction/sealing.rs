@@ -3,7 +3,7 @@
 
 use crate::{
     catalog::index_keyspace::tablets_of, coordinator::state::connection::Connection, error::Result, kv::Level,
-    sql::plan::Statement, txn::Snapshot,
+    sql::statement::Statement, txn::Snapshot,
 };
 use std::rc::Rc;
 

@@ -20,7 +20,8 @@ use crate::{
     catalog::{Catalog, Header, IdKind, Index, Object, Table, TableKind, replacement},
     sql::{
         access::Need,
-        plan::{Body, Node, Statement},
+        plan::Node,
+        statement::{Body, Statement},
         utility::{CopySource, Utility},
     },
 };

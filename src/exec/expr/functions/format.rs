@@ -11,7 +11,7 @@ use crate::{
         value::Value,
     },
     error::{Error, Result},
-    sql::expr::convert::to_text,
+    sql::{expr::convert::to_text, names::literal},
 };
 use std::{iter::Peekable, str::Chars};
 
@@ -136,7 +136,7 @@ fn directive(
         ('L', true) => "NULL".to_owned(),
         (_, true) => String::new(),
         ('I', false) => quote::identifier(quote::checked(&written())?),
-        ('L', false) => quote::literal(quote::checked(&written())?),
+        ('L', false) => literal(quote::checked(&written())?),
         (_, false) => written(),
     };
     let missing = (width.unsigned_abs() as usize).saturating_sub(shown.chars().count());

@@ -9,15 +9,15 @@ use crate::{
         value::{ArrayBuilder, Value},
     },
     error::{Error, Result},
-    sql::expr::{
-        convert::convert,
-        kinds::{ANY, BOOL, TEXT, TEXT_ARRAY},
-        registry::{Entry, overload, overloaded},
+    sql::{
+        expr::{
+            convert::convert,
+            kinds::{ANY, BOOL, TEXT, TEXT_ARRAY},
+            registry::{Entry, overload, overloaded},
+        },
+        names::literal,
     },
 };
-
-#[doc(hidden)]
-pub use crate::sql::names::literal;
 
 pub const QUOTE_LITERAL: Entry = overloaded(
     "QuoteLiteral",

@@ -29,8 +29,6 @@ mod shared;
 mod source;
 mod table;
 
-#[doc(hidden)]
-pub use crate::coordinator::Part;
 pub use crate::coordinator::{ExportOptions, TableChoice};
 pub use make::{Made, make, make_with};
 pub(super) use probe::Probe;

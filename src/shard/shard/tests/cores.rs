@@ -8,7 +8,8 @@ use crate::{
         Env,
         glommio::{block_on, start_shard},
     },
-    shard::{Mailbox, Options, Shard, connect},
+    rpc::{Mailbox, connect},
+    shard::{Options, Shard},
     storage::{log, lsm},
     txn::{self, Sequencer},
 };

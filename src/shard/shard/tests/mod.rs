@@ -17,6 +17,7 @@ use crate::{
     rpc::{ToTablet, calls},
     storage::lsm,
     tablet::Call,
+    txn::{Decision, ReadView, TableUse},
 };
 
 /// The binder is in a crate that these tests do not depend on.

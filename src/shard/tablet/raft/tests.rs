@@ -27,6 +27,7 @@ use crate::{
     },
     error::{Effect, Error},
     replication::raft::{self, Duties, Event, Index, ReplicaId, Term},
+    rpc,
     shard::{self, Shard},
     storage::{log, lsm},
     txn::{self, ReadView, Sequencer, Whole},
@@ -93,7 +94,7 @@ impl Cluster {
 
     pub fn boot(&mut self, id: NodeId, disk: Disk) {
         let node = self.simulation.node(disk);
-        let mut mailbox = shard::connect(1);
+        let mut mailbox = rpc::connect(1);
         let sequencer = Arc::new(Sequencer::following(1, id.0 as u16));
         let small = lsm::Options {
             memtable_bytes: 24 << 10,

@@ -26,7 +26,7 @@ use super::{
 use backups::SavedBackup;
 use distdb::{
     base::{generate::Random, join::join_all},
-    node::Rows,
+    node::client::Rows,
 };
 use futures_lite::future::{FutureExt, or, zip};
 use rows::{TABLES, WriteLog};

@@ -8,7 +8,7 @@ use crate::cluster::{
     connection::{Answer, Failure},
     workload::{Told, number},
 };
-use distdb::{base::sqlstate::SqlState, node::Rows};
+use distdb::{base::sqlstate::SqlState, node::client::Rows};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const RAFT: &str = "raft_items";

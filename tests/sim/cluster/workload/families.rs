@@ -89,7 +89,7 @@ impl Families {
     }
 }
 
-fn report(orphans: &distdb::node::Rows, client: &Client, trace: &Trace) {
+fn report(orphans: &distdb::node::client::Rows, client: &Client, trace: &Trace) {
     for row in orphans {
         trace.violation(format!("{}: row {} has no parent", client.who(), number(row, 0)));
     }

@@ -2,7 +2,7 @@
 
 use super::{Tables, Told, read};
 use crate::cluster::{client::Client, trace::Trace};
-use distdb::{base::value::Value, node::Rows};
+use distdb::{base::value::Value, node::client::Rows};
 use std::{cell::RefCell, time::Duration};
 
 const KEYS: i64 = 3;

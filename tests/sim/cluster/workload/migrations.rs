@@ -6,7 +6,7 @@
 
 use super::{Told, number, read};
 use crate::cluster::{client::Client, trace::Trace};
-use distdb::{base::value::Value, node::Rows};
+use distdb::{base::value::Value, node::client::Rows};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,

@@ -48,7 +48,7 @@ pub use multi::await_convergence;
 pub use multi::divergence;
 
 use super::{client::Client, connection::Failure, trace::Trace};
-use distdb::{base::value::Value, env::Env, node::Rows};
+use distdb::{base::value::Value, env::Env, node::client::Rows};
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 /// How the tables of a run are partitioned.

@@ -13,7 +13,7 @@ use crate::cluster::{HEALED_MAX, client::Client, machines::Machines, trace::Trac
 use distdb::{
     base::{ids::StorageId, value::Value},
     env::TaskClass,
-    node::Rows,
+    node::client::Rows,
     shard::Shard,
 };
 use std::{
