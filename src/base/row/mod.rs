@@ -36,4 +36,6 @@ pub use encode::{RowEncoder, encode, encode_batch_row};
 pub use packed::PackedColumn;
 
 #[cfg(test)]
+mod messagepack_tests;
+#[cfg(test)]
 mod tests;
