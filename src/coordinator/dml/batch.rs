@@ -27,10 +27,7 @@ use crate::{
                 clock::{catch_up_late, reads_latest},
             },
         },
-        state::{
-            connection::Connection,
-            transaction::journal::{entry::RowEntry, record_row},
-        },
+        state::connection::Connection,
     },
     error::Result,
     kv::{Level, followers::has_followers, reads, vouched},
@@ -367,7 +364,7 @@ impl<'a> Members<'a> {
         for Member { key, published, .. } in &self.list {
             match published {
                 Some(Program::Change(program)) => journaling::record_by_key(connection, program, key).await?,
-                Some(_) => record_row(connection, RowEntry::insert(key), false).await?,
+                Some(_) => journaling::record_new_key(connection, key).await?,
                 None => {}
             }
         }

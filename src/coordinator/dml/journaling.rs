@@ -4,7 +4,7 @@
 
 use super::pipeline::rows::Row;
 use crate::{
-    base::write::Write,
+    base::{boxed::boxed, write::Write},
     catalog::{Table, publication::may_free_unique},
     coordinator::execution::nested::tables_in_use::is_followed,
     coordinator::state::{
@@ -14,16 +14,27 @@ use crate::{
     error::Result,
     sql::{
         modify::Layout,
-        program::{ChangeProgram, change::Action},
+        program::{ChangeProgram, InsertProgram, change::Action},
     },
 };
 
 /// A new row, whose own write is the first.
 pub async fn record_insert(connection: &mut Connection, writes: &[Write]) -> Result<()> {
     match writes.first() {
-        Some(row) => record_row(connection, RowEntry::insert(&row.key), false).await,
+        Some(row) => record_new_key(connection, &row.key).await,
         None => Ok(()),
     }
+}
+
+/// The same for a program's row, if its table is published.
+#[inline]
+pub async fn record_if_published(connection: &mut Connection, program: &InsertProgram, writes: &[Write]) -> Result<()> {
+    if program.is_published { boxed(record_insert(connection, writes)).await } else { Ok(()) }
+}
+
+/// A new row, by its key.
+pub async fn record_new_key(connection: &mut Connection, key: &[u8]) -> Result<()> {
+    record_row(connection, RowEntry::insert(key), false).await
 }
 
 /// An updated or deleted row of the pipeline.

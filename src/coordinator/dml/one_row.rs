@@ -3,7 +3,7 @@
 
 use super::{
     insert::{count_row, row_id_nearby},
-    journaling::record_insert,
+    journaling::record_if_published,
     parents::{insert_child, parents_of},
     run_change, with_schema,
 };
@@ -82,9 +82,7 @@ pub async fn insert_row(
     let unsent = match tablet {
         Some(tablet) if commits_alone(execution) => commit(execution, table, tablet, writes).await,
         Some(tablet) if !may_commit => {
-            if program.is_published {
-                boxed(record_insert(execution.connection, &writes)).await?;
-            }
+            record_if_published(execution.connection, program, &writes).await?;
             buffer(execution, (&context.session.catalog, table), tablet, writes).await.map(|()| None)
         }
         _ => Ok(Some(writes)),
@@ -150,9 +148,7 @@ pub async fn writes_to_hold(
         return boxed(insert_by_plan(&mut inner, (statement, table), row, context)).await.map(|_| None);
     }
     let (_, writes) = counted_writes(execution, &context.session.catalog, table, &row)?;
-    if program.is_published {
-        boxed(record_insert(execution.connection, &writes)).await?;
-    }
+    record_if_published(execution.connection, program, &writes).await?;
     Ok(Some(writes))
 }
 
@@ -254,9 +250,7 @@ async fn try_writes(execution: &mut Execution<'_>, tablet: TabletId, call: TryWr
 
 async fn deliver(execution: &mut Execution<'_>, program: &InsertProgram, writes: Vec<Write>) -> Result<()> {
     execution.connection.begin_statement();
-    if program.is_published {
-        boxed(record_insert(execution.connection, &writes)).await?;
-    }
+    record_if_published(execution.connection, program, &writes).await?;
     let mut pending = batch_for(execution.connection, &program.table);
     pending.push_all(writes)?;
     deliver_writes(execution, &mut pending).await

@@ -1,7 +1,7 @@
 //! Writes the row of an INSERT program that has foreign keys, with the locks of the write pipeline and in its order: first the row,
 //! and then KEY SHARE on each parent. In autocommit, one call does it all if the row and its parents are on one tablet.
 
-use super::{Reference, journaling::record_insert, one_row::commits_alone, pipeline::is_replica};
+use super::{Reference, journaling::record_if_published, one_row::commits_alone, pipeline::is_replica};
 use crate::{
     base::{
         boxed::boxed,
@@ -86,9 +86,7 @@ async fn write_and_lock(
 ) -> Result<()> {
     let table = &*program.table;
     execution.transaction().begin_statement();
-    if program.is_published {
-        boxed(record_insert(execution.connection, &writes)).await?;
-    }
+    record_if_published(execution.connection, program, &writes).await?;
     let mut pending = batch_for(execution.connection, table);
     pending.push_all(writes)?;
     send_in_row_order(execution, &mut pending).await?;
