@@ -40,25 +40,6 @@ const PARTS_MAX: usize = 512;
 
 /// The program of INSERT, UPDATE or DELETE, if it can have one.
 pub(super) fn compile(statement: &Statement, catalog: &Catalog) -> Option<Program> {
-    let mut program = of_body(statement, catalog)?;
-    match &mut program {
-        Program::Insert(insert) if publication::is_published(catalog, &insert.table) => {
-            Arc::get_mut(insert)?.is_published = true;
-        }
-        Program::Change(by_key) if publication::is_published(catalog, &by_key.change.table) => {
-            let by_key = Arc::get_mut(by_key)?;
-            by_key.is_published = true;
-            if let Action::Update { positions, .. } = &by_key.change.code.action {
-                let is_assigned = |position| positions.contains(&position);
-                by_key.frees_published_value = publication::may_free_unique(&by_key.change.table, is_assigned);
-            }
-        }
-        _ => {}
-    }
-    Some(program)
-}
-
-fn of_body(statement: &Statement, catalog: &Catalog) -> Option<Program> {
     if statement.multi_use != MultiUse::None || !statement.subplans.is_empty() {
         return None;
     }
@@ -67,16 +48,24 @@ fn of_body(statement: &Statement, catalog: &Catalog) -> Option<Program> {
         Some(Results { checks: Vec::new(), returning: placed(list.iter().flatten(), &live)? })
     };
     match &statement.body {
-        Body::Insert(plan) => insert(&plan.table, &plan.input, returned(&plan.table, &plan.returning)?, Vec::new()),
+        Body::Insert(plan) => {
+            insert(&plan.table, &plan.input, returned(&plan.table, &plan.returning)?, Vec::new(), catalog)
+        }
         Body::Update(plan) => {
             let (scan, key) = changed_rows(&plan.input, statement, catalog)?;
             let values = placed(plan.assignments.iter().map(|(_, value)| value), &scan.columns)?;
             let positions = plan.assignments.iter().map(|(position, _)| *position).collect();
-            by_key((scan, &key), Action::Update { positions, values }, returned(&plan.table, &plan.returning)?, false)
+            by_key(
+                (scan, &key),
+                Action::Update { positions, values },
+                returned(&plan.table, &plan.returning)?,
+                false,
+                catalog,
+            )
         }
         Body::Delete(plan) => {
             let (scan, key) = changed_rows(&plan.input, statement, catalog)?;
-            by_key((scan, &key), Action::Delete, returned(&plan.table, &plan.returning)?, false)
+            by_key((scan, &key), Action::Delete, returned(&plan.table, &plan.returning)?, false, catalog)
         }
         Body::Write(plan) => of_pipeline(plan, catalog),
         _ => None,
@@ -104,10 +93,10 @@ fn of_pipeline(plan: &WritePlan, catalog: &Catalog) -> Option<Program> {
     };
     match (&change.source, &change.conflict) {
         (ChangeSource::Insert, None) if change.may_load => {
-            insert(table, &plan.input, results, Parent::all_of(table, catalog)?)
+            insert(table, &plan.input, results, Parent::all_of(table, catalog)?, catalog)
         }
         (ChangeSource::Insert, Some(conflict)) if table.foreign_keys.is_empty() => {
-            upsert((table, &rules.live), &plan.input, conflict, results)
+            upsert((table, &rules.live), &plan.input, conflict, results, catalog)
         }
         (ChangeSource::Update(positions), None) => {
             let (gather, outer) = below_projection(&plan.input)?;
@@ -122,20 +111,20 @@ fn of_pipeline(plan: &WritePlan, catalog: &Catalog) -> Option<Program> {
             values.drain(..values.len().checked_sub(positions.len())?);
             values.iter_mut().for_each(|value| substitute(value, inner.unwrap_or_default()));
             let action = Action::Update { positions: positions.clone(), values: placed(&values, &scan.columns)? };
-            by_key((scan, key), action, results, true)
+            by_key((scan, key), action, results, true, catalog)
         }
         (ChangeSource::Delete, None) if table.referenced_by.is_empty() && publication::is_published(catalog, table) => {
             let (Node::Gather(gather), _) = below_projection(&plan.input)? else { return None };
             let found =
                 lookup(gather, below_projection(&gather.input)?.0).filter(|(scan, _)| scan.table.id == table.id);
-            by_key(found?, Action::Delete, Results { checks: Vec::new(), ..results }, true)
+            by_key(found?, Action::Delete, Results { checks: Vec::new(), ..results }, true, catalog)
         }
         _ => None,
     }
 }
 
 /// The program of a query that locks one row FOR UPDATE.
-pub(super) fn lock(statement: &Statement) -> Option<Arc<ChangeProgram>> {
+pub(super) fn lock(statement: &Statement, catalog: &Catalog) -> Option<Arc<ChangeProgram>> {
     let Body::Query(node) = &statement.body else { return None };
     let (Node::Filter { input, predicate }, Some(outputs)) = below_projection(node)? else { return None };
     let (Node::Gather(gather), outer) = below_projection(input).filter(|_| waits_for_update(predicate))? else {
@@ -148,7 +137,7 @@ pub(super) fn lock(statement: &Statement) -> Option<Arc<ChangeProgram>> {
         values.iter().all(is_plain).then_some(())?;
     }
     let returning = placed(&values, &scan.columns).filter(|values| !values.is_empty())?;
-    match by_key((scan, key), Action::Lock, Results { checks: Vec::new(), returning }, true)? {
+    match by_key((scan, key), Action::Lock, Results { checks: Vec::new(), returning }, true, catalog)? {
         Program::Change(program) => Some(program),
         _ => None,
     }
@@ -213,7 +202,13 @@ fn only_row(table: &Table, input: &Node) -> Option<Vec<Expr>> {
     values.collect()
 }
 
-fn insert(table: &Arc<Table>, input: &Node, results: Results, parents: Vec<Parent>) -> Option<Program> {
+fn insert(
+    table: &Arc<Table>,
+    input: &Node,
+    results: Results,
+    parents: Vec<Parent>,
+    catalog: &Catalog,
+) -> Option<Program> {
     let values = only_row(table, input)?;
     results.checks.iter().chain(&results.returning).all(is_plain).then_some(())?;
     let is_scalar = values.iter().all(is_scalar);
@@ -222,7 +217,7 @@ fn insert(table: &Arc<Table>, input: &Node, results: Results, parents: Vec<Paren
         parents.is_empty() && results.returning.is_empty() && (is_scalar || values.iter().all(only_draws));
     Some(Program::Insert(Arc::new(InsertProgram {
         may_be_held,
-        is_published: false,
+        is_published: publication::is_published(catalog, table),
         draws: if is_scalar { Vec::new() } else { draws_of(&values) },
         table: table.clone(),
         values,
@@ -246,6 +241,7 @@ fn upsert(
     input: &Node,
     conflict: &Conflict,
     results: Results,
+    catalog: &Catalog,
 ) -> Option<Program> {
     if conflict.clause.arbiters != [IndexId::PRIMARY] {
         return None;
@@ -261,12 +257,18 @@ fn upsert(
             Action::Update { positions: update.positions.clone(), values: inlined(Some(&update.values), &both)? },
         ),
     };
-    finish(table, Code { inserts: true, filter, action, results, looks_first: true }, row, &[])
+    finish(table, Code { inserts: true, filter, action, results, looks_first: true }, row, &[], catalog)
 }
 
-fn by_key((scan, key): (&Scan, &[Expr]), action: Action, results: Results, looks_first: bool) -> Option<Program> {
+fn by_key(
+    (scan, key): (&Scan, &[Expr]),
+    action: Action,
+    results: Results,
+    looks_first: bool,
+    catalog: &Catalog,
+) -> Option<Program> {
     let filter = placed(&scan.filter, &scan.columns)?.pop();
-    finish(&scan.table, Code { inserts: false, filter, action, results, looks_first }, Vec::new(), key)
+    finish(&scan.table, Code { inserts: false, filter, action, results, looks_first }, Vec::new(), key, catalog)
 }
 
 fn assigns_unique_key(table: &Table, positions: &[usize]) -> bool {
@@ -281,7 +283,13 @@ fn assigns_reference(table: &Table, positions: &[usize]) -> bool {
 }
 
 /// Splits a change into what the coordinator and the tablet compute. `constants` has the row to insert, or else `key` is given.
-fn finish(table: &Arc<Table>, mut code: Code, mut constants: Vec<Expr>, key: &[Expr]) -> Option<Program> {
+fn finish(
+    table: &Arc<Table>,
+    mut code: Code,
+    mut constants: Vec<Expr>,
+    key: &[Expr],
+    catalog: &Catalog,
+) -> Option<Program> {
     // A program that gives up would give a random condition a second chance.
     if code.filter.iter().chain(&code.results.checks).chain(key).any(is_volatile) {
         return None;
@@ -309,9 +317,12 @@ fn finish(table: &Arc<Table>, mut code: Code, mut constants: Vec<Expr>, key: &[E
         if code.inserts { table.key_positions().collect() } else { (arguments..constants.len()).collect() };
     let format = KeyFormat::new(table, IndexId::PRIMARY)?;
     let is_whole = format.width() == key.len();
+    let is_published = !matches!(code.action, Action::Lock) && publication::is_published(catalog, table);
+    let frees_published_value = is_published
+        && matches!(&code.action, Action::Update { positions, .. }
+            if publication::may_free_unique(table, |position| positions.contains(&position)));
     let change = Arc::new(CompiledChange::new(table.clone(), code));
     let is_plain = !constants.iter().any(is_volatile);
-    let (is_published, frees_published_value) = (false, false);
     let program = Arc::new(ChangeProgram {
         change,
         is_plain,

@@ -70,7 +70,7 @@ pub(super) fn program(statement: &Statement, catalog: &Catalog) -> Option<ReadPr
         Access::Range(range) => range.is_closed || range.limit.is_some(),
         Access::Key(_) | Access::Keys(_) | Access::Token(_) | Access::Union(_) => true,
     };
-    let lock = if locks { crate::sql::program::compile_write::lock(statement) } else { None };
+    let lock = if locks { crate::sql::program::compile_write::lock(statement, catalog) } else { None };
     (is_point || is_plain && is_bounded).then_some(ReadProgram {
         lock,
         chain,
