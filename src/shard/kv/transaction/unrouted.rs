@@ -1,4 +1,4 @@
-//! Writes of keys that belong to one transaction and to no table, such as the chunks of a change journal.
+//! Writes of keys that belong to no table, such as the chunks of a change journal. The caller names the tablet.
 
 use super::{Transaction, all};
 use crate::{
@@ -23,21 +23,32 @@ pub async fn write_unrouted(transaction: &mut Transaction, writes: Vec<(TabletId
 }
 
 async fn send(transaction: &Transaction, tablet: TabletId, write: &Write) -> Result<()> {
-    let (router, mut tries) = (transaction.kv.router(), 1);
+    let (env, mut tries) = (transaction.kv.router().env(), 1);
     loop {
-        let call = calls::BufferWrites {
-            transaction: transaction.id,
-            snapshot: Timestamp::MAX,
-            statement: transaction.statement,
-            writes: vec![write.clone()],
-            tables: Default::default(),
-            lock_timeout: Some(LOCK_WAIT_MAX),
-            expected: Expected::Nothing,
-        };
-        match router.call(tablet, call).await {
-            Err(error) if tries < TRIES_MAX && is_interrupted(&error) => router.env().sleep(PAUSE).await,
+        match buffer(transaction, tablet, Timestamp::MAX, vec![write.clone()], LOCK_WAIT_MAX).await {
+            Err(error) if tries < TRIES_MAX && is_interrupted(&error) => env.sleep(PAUSE).await,
             sent => return sent,
         }
         tries += 1;
     }
+}
+
+/// One call with writes of the running statement. The tablet must be a participant already.
+pub(super) async fn buffer(
+    transaction: &Transaction,
+    tablet: TabletId,
+    snapshot: Timestamp,
+    writes: Vec<Write>,
+    lock_timeout: Duration,
+) -> Result<()> {
+    let call = calls::BufferWrites {
+        transaction: transaction.id,
+        snapshot,
+        statement: transaction.statement,
+        writes,
+        tables: Default::default(),
+        lock_timeout: Some(lock_timeout),
+        expected: Expected::Nothing,
+    };
+    transaction.kv.router().call(tablet, call).await
 }

@@ -371,17 +371,7 @@ impl Transaction {
     /// (40001) if a key is locked or has changed since `read_at`.
     pub async fn write_to(&mut self, tablet: TabletId, read_at: Timestamp, writes: Vec<Write>) -> Result<()> {
         self.participants.insert(tablet);
-        let (transaction, statement, lock_timeout) = (self.id, self.statement, Some(Duration::ZERO));
-        let call = calls::BufferWrites {
-            transaction,
-            snapshot: read_at,
-            statement,
-            writes,
-            tables: Default::default(),
-            lock_timeout,
-            expected: Expected::Nothing,
-        };
-        self.kv.router().call(tablet, call).await
+        super::unrouted::buffer(self, tablet, read_at, writes, Duration::ZERO).await
     }
 
     /// For a caller that writes by other means, such as fragments: to be called before tablets can lock or write anything.
