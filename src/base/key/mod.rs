@@ -22,12 +22,14 @@ mod decode;
 mod encode;
 pub(crate) mod jsonb;
 mod row;
+pub mod system;
 
 #[cfg(test)]
 mod tests;
 
 pub use decode::{decode_into, decode_value, skip_value};
 pub use encode::{encode_column_value, encode_text, encode_value, write_bytes};
+pub use system::is_bookkeeping;
 
 use super::ids::{IndexId, PartitionId, StorageId};
 
@@ -52,13 +54,6 @@ pub fn split(key: &[u8]) -> Option<(StorageId, IndexId, PartitionId, &[u8])> {
     let index = u16::from_be_bytes(prefix[4..6].try_into().ok()?);
     let partition = u16::from_be_bytes(prefix[6..].try_into().ok()?);
     Some((StorageId(storage), IndexId(index), PartitionId(partition), columns))
-}
-
-/// Whether nodes write this key for themselves, as with epochs, slots and clock samples. Such a write does not move
-/// `pg_current_wal_lsn()`, so every index of the system storage that background work writes must be listed here.
-#[inline]
-pub fn is_bookkeeping(key: &[u8]) -> bool {
-    matches!(key, [0, 0, 0, 1, 0, 1..=4 | 8 | 9 | 12 | 13 | 20 | 24..=27 | 29 | 36..=38 | 43, ..])
 }
 
 /// The partition of a key: xxh3 of the encoded partition columns, modulo the number of partitions.

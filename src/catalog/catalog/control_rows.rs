@@ -4,14 +4,10 @@
 //! never spills them. Only internal transactions of a bounded size write them.
 
 use super::SYSTEM_STORAGE;
-use crate::base::{ids::IndexId, key};
-
-/// The index of the row that reserves epochs.
-pub const EPOCHS: IndexId = IndexId(1);
-/// The index of the topology's row.
-pub const TOPOLOGY: IndexId = IndexId(2);
-/// The index of a tablet's ownership row.
-pub const OWNERSHIP: IndexId = IndexId(3);
+use crate::base::key::{
+    self,
+    system::{EPOCHS, OWNERSHIP, TOPOLOGY},
+};
 
 /// Whether a key is that of one of these rows.
 pub fn is_control_row(user_key: &[u8]) -> bool {

@@ -120,7 +120,7 @@ pub const SQL_KEYSPACE: KeyspaceId = KeyspaceId(2);
 /// The keyspace of the built-in table `kv.records`.
 pub const KEY_VALUE_KEYSPACE: KeyspaceId = KeyspaceId(3);
 /// Where the catalog's own rows lie.
-pub const SYSTEM_STORAGE: StorageId = StorageId(1);
+pub const SYSTEM_STORAGE: StorageId = crate::base::key::system::STORAGE;
 /// Where format 1 kept the keys and values of the key-value calls, as plain bytes.
 pub const KEY_VALUE_STORAGE: StorageId = StorageId(2);
 

@@ -14,8 +14,9 @@
 use super::{Catalog, ReplicationMode, SYSTEM_STORAGE, Table};
 use crate::{
     base::{
-        ids::{DatabaseId, IndexId, PartitionId, StorageId, TabletId},
-        key, msgpack,
+        ids::{DatabaseId, PartitionId, StorageId, TabletId},
+        key::{self, system::RETIRED},
+        msgpack,
         time::Timestamp,
         types::{DataType, EnumLabel, RowField, TypeCatalog},
     },
@@ -27,7 +28,6 @@ use std::{
     sync::Arc,
 };
 
-const RETIRED: IndexId = IndexId(20);
 /// A retired storage is remembered for at least so many versions of the catalog.
 const SLOTS: u64 = 1 << 16;
 

@@ -10,8 +10,9 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{IndexId, NodeId, PartitionId, TransactionId},
-        key, msgpack,
+        ids::{NodeId, PartitionId, TransactionId},
+        key::{self, system::COUNTERS},
+        msgpack,
         write::{Write, WriteKind},
     },
     error::{Error, Result},
@@ -23,7 +24,6 @@ use std::{
     time::Duration,
 };
 
-const COUNTERS: IndexId = IndexId(12);
 /// Sizes of blocks. One that was used up within `QUICK` is followed by one of twice the size.
 const BLOCK_MIN: i64 = 33;
 const BLOCK_MAX: i64 = 1 << 16;

@@ -9,8 +9,8 @@
 
 use super::{Catalog, Keyspace, SQL_KEYSPACE, SYSTEM_STORAGE};
 use crate::base::{
-    ids::{IndexId, KeyspaceId, PartitionId, StorageId},
-    key,
+    ids::{KeyspaceId, PartitionId, StorageId},
+    key::{self, system::RESERVATIONS},
     position::{Intervals, Position},
 };
 use std::{
@@ -23,7 +23,6 @@ use std::{
 pub const TEMPORARY_KEYSPACE: KeyspaceId = KeyspaceId(4);
 /// Each costs a scan one seek. A prime, so that the anchors spread over partitions that were dealt round robin.
 const BUCKETS: u16 = 13;
-const RESERVATIONS: IndexId = IndexId(13);
 const BLOCK_STORAGES: u32 = 1 << 12;
 
 /// The position of the default keyspace that a bucket of temporary rows lies with.

@@ -1,10 +1,6 @@
 //! What all nodes must know about replication slots without reading them. The slots themselves are rows of the system tablet.
 
-use crate::base::ids::IndexId;
 use serde::{Deserialize, Serialize};
-
-/// The index of the system storage that has the slots, by name.
-pub const INDEX: IndexId = IndexId(36);
 
 /// Whether nodes keep old versions for slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -43,7 +43,7 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::{SYSTEM_STORAGE, control_rows},
+    catalog::SYSTEM_STORAGE,
     env::signal::Signal,
     error::{Error, Result},
     rpc::Router,
@@ -106,7 +106,7 @@ impl Drop for BusyGuard<'_> {
 
 pub(super) fn reservation_key() -> Vec<u8> {
     // The catalog's rows have another index number.
-    [&key::prefix(SYSTEM_STORAGE, control_rows::EPOCHS, PartitionId(0)), &b"epochs"[..]].concat()
+    [&key::prefix(SYSTEM_STORAGE, key::system::EPOCHS, PartitionId(0)), &b"epochs"[..]].concat()
 }
 
 impl Oracle {

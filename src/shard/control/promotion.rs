@@ -27,12 +27,12 @@ fn is_copied(key: &[u8]) -> bool {
 impl SystemRows {
     /// The key of the marks that backups leave in their source.
     pub fn backup_marks_key() -> Vec<u8> {
-        key::prefix(catalog::SYSTEM_STORAGE, crate::base::ids::IndexId(43), PartitionId(0)).to_vec()
+        key::prefix(catalog::SYSTEM_STORAGE, key::system::BACKUP_MARKS, PartitionId(0)).to_vec()
     }
 
     /// Whether a row is that of a replication slot.
     pub fn is_slot(key: &[u8]) -> bool {
-        key.starts_with(&key::prefix(catalog::SYSTEM_STORAGE, crate::cluster::slots::INDEX, PartitionId(0)))
+        key.starts_with(&key::prefix(catalog::SYSTEM_STORAGE, key::system::SLOTS, PartitionId(0)))
     }
 
     /// Whether a row of a single node's first tablet belongs to the system tablet, and not to the tablet itself.

@@ -19,7 +19,7 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::{SYSTEM_STORAGE, control_rows},
+    catalog::SYSTEM_STORAGE,
     cluster::{Change, Topology, encoding},
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
@@ -40,7 +40,7 @@ const LOCKED_PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
 const REPLACE_TRIES_MAX: u32 = 3;
 
 pub(super) fn row_key() -> Vec<u8> {
-    [&key::prefix(SYSTEM_STORAGE, control_rows::TOPOLOGY, PartitionId(0)), &b"topology"[..]].concat()
+    [&key::prefix(SYSTEM_STORAGE, key::system::TOPOLOGY, PartitionId(0)), &b"topology"[..]].concat()
 }
 
 /// A core's access to the stored topology.

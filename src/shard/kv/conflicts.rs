@@ -13,8 +13,9 @@ use super::{Kv, Transaction, WriteBatch};
 use crate::{
     base::{
         hash,
-        ids::{IndexId, PartitionId, StorageId, TabletId},
-        key, msgpack,
+        ids::{PartitionId, StorageId, TabletId},
+        key::{self, system::CONFLICTS},
+        msgpack,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -27,7 +28,6 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, ops::Bound, time::Duration};
 
-const CONFLICTS: IndexId = IndexId(29);
 const TALLY: u8 = 0;
 const ENTRY: u8 = 1;
 /// The bytes of one table's log. The oldest entries make room for new ones.

@@ -8,15 +8,13 @@ use super::{Kv, Transaction, history::sampler::commit, outcomes::with_retries};
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        ids::{IndexId, PartitionId},
-        key,
+        ids::PartitionId,
+        key::{self, system::EXPIRY_CLOCK},
         write::{Write, WriteKind},
     },
     catalog::SYSTEM_STORAGE,
     error::{Error, Result},
 };
-
-const EXPIRY_CLOCK: IndexId = IndexId(27);
 
 /// Replaces the stored time, or its absence, and returns the new one. `change` runs again after a conflict.
 pub fn update<'a>(kv: &'a Kv, change: &'a dyn Fn(Option<i64>) -> Option<i64>) -> Boxed<'a, Result<Option<i64>>> {

@@ -8,8 +8,8 @@
 use super::{Kv, Transaction, WriteBatch};
 use crate::{
     base::{
-        ids::{DatabaseId, IndexId, NodeId, PartitionId, Seat, ShardId, TransactionId},
-        key,
+        ids::{DatabaseId, NodeId, PartitionId, Seat, ShardId, TransactionId},
+        key::{self, system::OUTCOMES},
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -21,7 +21,6 @@ use crate::{
 };
 use std::time::Duration;
 
-const OUTCOMES: IndexId = IndexId(24);
 /// For how long a row is tried while others change it or its tablet has no leader, and the pause between two tries.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -15,7 +15,7 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::{Catalog, Keyspace, SQL_KEYSPACE, SYSTEM_STORAGE, control_rows},
+    catalog::{Catalog, Keyspace, SQL_KEYSPACE, SYSTEM_STORAGE},
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
@@ -270,7 +270,7 @@ fn limit_history(periods: &mut Vec<Period>) {
 
 pub(super) fn row_key() -> Vec<u8> {
     // Indexes 0 to 2 of the system storage are the catalog, the reserved epochs and the topology.
-    key::prefix(SYSTEM_STORAGE, control_rows::OWNERSHIP, PartitionId(0)).to_vec()
+    key::prefix(SYSTEM_STORAGE, key::system::OWNERSHIP, PartitionId(0)).to_vec()
 }
 
 /// The row of format 1, which moved whole buckets of the default keyspace. Trees and Raft logs of that format still have it.

@@ -18,7 +18,7 @@ use distdb::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::{CLUSTER_SYSTEM_TABLET, SYSTEM_STORAGE, control_rows},
+    catalog::{CLUSTER_SYSTEM_TABLET, SYSTEM_STORAGE},
     cluster::Change,
     env::sim::WallClock,
     rpc::{calls, reads::follower_term},
@@ -51,7 +51,7 @@ pub(super) async fn restart(scenario: &Scenario, machines: &[&Machine]) {
 
 /// Stores the reservation of a leader that has used up all epochs before this one.
 async fn use_up(leader: &Machine, epoch: u64) {
-    let key = [&key::prefix(SYSTEM_STORAGE, control_rows::EPOCHS, PartitionId(0)), &b"epochs"[..]].concat();
+    let key = [&key::prefix(SYSTEM_STORAGE, key::system::EPOCHS, PartitionId(0)), &b"epochs"[..]].concat();
     let write = Write { key, kind: WriteKind::Put(epoch.to_be_bytes().to_vec()) };
     let system = shard(leader).tablets().require(CLUSTER_SYSTEM_TABLET).unwrap();
     system.transactions.commit_one(Timestamp::MAX, vec![write], &[]).await.unwrap();

@@ -10,8 +10,9 @@ use super::{
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        ids::{IndexId, NodeId, PartitionId},
-        key, msgpack,
+        ids::{NodeId, PartitionId},
+        key::{self, system::CLOCK},
+        msgpack,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -25,7 +26,6 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const CLOCK: IndexId = IndexId(26);
 /// How often a sample is due.
 pub const INTERVAL: Duration = sampler::INTERVAL_MIN;
 /// For how long a sample stands at most.

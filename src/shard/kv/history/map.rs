@@ -9,8 +9,9 @@
 
 use crate::{
     base::{
-        ids::{IndexId, PartitionId, TabletId},
-        key, msgpack,
+        ids::{PartitionId, TabletId},
+        key::{self, system::TIME_MAP},
+        msgpack,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -21,7 +22,6 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-const TIME_MAP: IndexId = IndexId(25);
 /// The times of older runs can no longer be found.
 const RUNS_MAX: usize = 32;
 /// A smaller step back is jitter between the nodes' clocks.

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! SYSTEM_STORAGE · HINTS · node · tablet · number            the operation
-//! SYSTEM_STORAGE · BY_KEY · key hash · node · tablet · number     empty; lets sloppy reads find it
+//! SYSTEM_STORAGE · HINTS_BY_KEY · key hash · node · tablet · number     empty; lets sloppy reads find it
 //! ```
 //!
 //! Invariant: a hint is synced before it is acknowledged, and removed only after a replica has synced its operation, or
@@ -15,7 +15,10 @@ use crate::{
         hash,
         ids::{IndexId, NodeId, PartitionId, Seat, ShardId, TabletId},
         join::join_all,
-        key::{self, PREFIX_BYTES},
+        key::{
+            self, PREFIX_BYTES,
+            system::{HINTS, HINTS_BY_KEY},
+        },
         limits::TRANSACTION_BUFFER_BYTES_MAX,
         merge,
         sqlstate::SqlState,
@@ -43,9 +46,6 @@ use std::{
     pin::Pin,
     time::Duration,
 };
-
-const HINTS: IndexId = IndexId(8);
-const BY_KEY: IndexId = IndexId(9);
 
 /// Rows and bytes that are read, and delivered, at once.
 const PAGE_ROWS: usize = 512;
@@ -359,7 +359,7 @@ fn prefix_of((node, tablet): Target) -> Vec<u8> {
 }
 
 fn pointer_prefix(user_key: &[u8]) -> Vec<u8> {
-    [&index_prefix(BY_KEY)[..], &hash::bytes(user_key).to_be_bytes()].concat()
+    [&index_prefix(HINTS_BY_KEY)[..], &hash::bytes(user_key).to_be_bytes()].concat()
 }
 
 /// The keys of the rows that point from an operation's user keys to its hint.

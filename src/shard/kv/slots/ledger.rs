@@ -6,8 +6,8 @@
 use super::rows::{decode, put};
 use crate::{
     base::{
-        ids::{IndexId, PartitionId},
-        key,
+        ids::PartitionId,
+        key::{self, system::LEDGER},
         time::Timestamp,
         write::Write,
     },
@@ -18,7 +18,6 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LEDGER: IndexId = IndexId(37);
 const MARKS_MAX: usize = 24;
 /// The longest pause between two marks while the cluster runs.
 pub(super) const MARK_INTERVAL: Duration = Duration::from_secs(5);

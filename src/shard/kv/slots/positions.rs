@@ -9,9 +9,9 @@ use crate::{
     base::{
         boxed::{Boxed, boxed},
         features::Feature,
-        ids::{IndexId, PartitionId, TabletId},
+        ids::{PartitionId, TabletId},
         join::try_join_all,
-        key,
+        key::{self, system::LAST_END},
         sqlstate::SqlState,
         time::Timestamp,
     },
@@ -24,7 +24,6 @@ use crate::{
 };
 use std::time::Duration;
 
-const LAST_END: IndexId = IndexId(38);
 /// How long a position waits for a tablet's leader. An election is over sooner.
 const TABLET_WAIT_MAX: Duration = Duration::from_secs(3);
 

@@ -9,13 +9,13 @@ use crate::{
     base::{
         boxed::{Boxed, boxed},
         ids::{DatabaseId, PartitionId},
-        key, msgpack,
+        key::{self, system::SLOTS},
+        msgpack,
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
     },
     catalog::{SYSTEM_STORAGE, system_tablet},
-    cluster::slots,
     error::{Error, Result},
     kv::{Kv, Transaction, history::sampler},
     rpc::calls,
@@ -52,7 +52,7 @@ pub(super) struct Slot {
 
 impl Slot {
     fn key(name: &str) -> Vec<u8> {
-        [&key::prefix(SYSTEM_STORAGE, slots::INDEX, PartitionId(0)), name.as_bytes()].concat()
+        [&key::prefix(SYSTEM_STORAGE, SLOTS, PartitionId(0)), name.as_bytes()].concat()
     }
 
     pub fn put(&self) -> Result<Write> {

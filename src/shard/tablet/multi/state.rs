@@ -14,7 +14,7 @@
 use super::{fence::Fences, replica::purgeable_at};
 use crate::{
     base::{
-        ids::{IndexId, KeyspaceId, PartitionId, StorageId},
+        ids::{KeyspaceId, PartitionId, StorageId},
         key,
         time::Timestamp,
     },
@@ -45,7 +45,7 @@ pub(super) enum Kind {
 pub(super) const HEAD_BYTES: usize = key::PREFIX_BYTES + 1;
 
 pub(super) fn row_key(kind: Kind, parts: &[&[u8]]) -> Vec<u8> {
-    let mut key = key::prefix(SYSTEM_STORAGE, IndexId(4), PartitionId(0)).to_vec();
+    let mut key = key::prefix(SYSTEM_STORAGE, key::system::REPLICA_STATE, PartitionId(0)).to_vec();
     key.push(kind as u8);
     parts.iter().for_each(|part| key.extend_from_slice(part));
     key
