@@ -159,11 +159,6 @@ impl TabletId {
         let rest = self.0.checked_sub(FOLLOWER_MARK)?;
         Some((TabletId(rest % (1 << FOLLOWED_BITS)), ShardId((rest >> FOLLOWED_BITS) as u16)))
     }
-
-    /// The core whose home tablet it is.
-    pub fn home_shard(self) -> Option<ShardId> {
-        u16::try_from(self.0).ok().map(ShardId)
-    }
 }
 
 /// The oids of temporary objects. Each session numbers its own, so they mean nothing outside of it.

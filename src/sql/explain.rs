@@ -17,7 +17,7 @@ mod words;
 
 use super::{
     execute::{Measurements, SubplanMeasurements},
-    plan::{Node, SubplanRuns},
+    plan::SubplanRuns,
     statement::Statement,
 };
 use crate::base::ids::NodeId;
@@ -94,9 +94,4 @@ pub fn json(statement: &Statement, options: &Options<'_>) -> String {
     let plan = shown::statement(statement, options);
     let plan = if options.verbose { outer_columns::with_summary(plan, statement) } else { plan };
     render::json(&plan, subplans.collect(), options)
-}
-
-/// A physical plan alone, for tests.
-pub fn node_text(node: &Node) -> Vec<String> {
-    render::lines(&shown::node(node, None, &mut Cursor::default()), false, 0)
 }

@@ -100,11 +100,6 @@ impl Decimals {
         }
     }
 
-    #[inline]
-    pub fn display_scale(&self, row: usize) -> u8 {
-        self.scales.as_ref().map_or(self.scale, |scales| scales[row])
-    }
-
     /// A row's number, with its display scale.
     #[inline]
     pub fn get(&self, row: usize) -> Decimal {

@@ -37,12 +37,6 @@ impl Shard {
         tablet.is_ok_and(|tablet| self.tablets().peek(tablet).is_some())
     }
 
-    /// Fails if the key-value calls cannot be used. In release 0.1.0 that was so in a cluster.
-    #[doc(hidden)]
-    pub fn check_alone(&self) -> Result<()> {
-        records::layout(self.kv()).map(drop)
-    }
-
     /// The write that changes a key of any core, and the tablet that takes it. It does not maintain indexes.
     pub fn key_value_write(&self, key: &[u8], value: Option<&[u8]>) -> Result<(TabletId, Write)> {
         records::check_value(self.kv(), value)?;

@@ -7,9 +7,6 @@ use crate::{
 use std::io::{IsTerminal, Write};
 use tracing_subscriber::{EnvFilter, filter::LevelFilter, fmt};
 
-/// What is logged when nothing else is asked for.
-pub const DEFAULT_LEVEL: &str = "info";
-
 /// The crates below `distdb`. A line's target begins with the name of the crate that wrote it.
 const CRATES: [&str; 8] = ["base", "catalog", "storage", "exec", "optimizer", "sql", "shard", "coordinator"];
 

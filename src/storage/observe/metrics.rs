@@ -250,11 +250,6 @@ impl ShardRegistry {
         self.histogram(name, help, labels, Histogram::of_durations())
     }
 
-    /// How many or how large things are, by powers of two up to 2^32.
-    pub fn size_histogram(&self, name: &str, help: &str, labels: &[(&str, &str)]) -> Histogram {
-        self.histogram(name, help, labels, Histogram::new(1.0, 0..33))
-    }
-
     /// Shows a histogram, or returns the one that has its name and labels already.
     pub fn histogram(&self, name: &str, help: &str, labels: &[(&str, &str)], histogram: Histogram) -> Histogram {
         let new = Series::Histogram(histogram.cells.clone());

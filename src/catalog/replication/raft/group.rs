@@ -412,12 +412,6 @@ impl Group {
         matches!(&self.role, Role::Leader(leader) if self.core.options.lease_reads && leader.lease.holds())
     }
 
-    /// Whether a follower is known to have all that this leader has.
-    pub fn has_everything(&self, id: ReplicaId) -> bool {
-        let last = self.core.log.last().index;
-        matches!(&self.role, Role::Leader(leader) if leader.peers.iter().any(|peer| peer.id == id && peer.matched == last))
-    }
-
     /// Lets another voter take over. Proposals are refused until it has, or for an election timeout at most.
     pub fn transfer_leadership(&mut self, to: ReplicaId) -> Result<(), Refusal> {
         let (leader, core) = self.leader()?;

@@ -9,7 +9,6 @@ use crate::{
     catalog::{Catalog, Table},
     error::Result,
     rpc::{Reread, calls},
-    tablet::LocalRead,
     txn::{ReadView, Snapshot},
 };
 use std::{rc::Rc, sync::Arc};
@@ -94,24 +93,6 @@ impl Transaction {
                 self.reads.key(tablet, key);
                 value
             }
-        })
-    }
-
-    /// Lends the value to `read` if this core can read it without a wait. After the outer `None`, call [`Transaction::get_at`].
-    pub fn try_get_at<R>(
-        &mut self,
-        view: &ReadView,
-        tablet: TabletId,
-        key: &[u8],
-        read: impl FnOnce(&[u8]) -> R,
-    ) -> Result<Option<Option<R>>> {
-        Ok(match self.kv.router().try_read(tablet, view, key, read)? {
-            LocalRead::Own(value) => Some(value),
-            LocalRead::Committed(value) => {
-                self.reads.key(tablet, key.to_vec());
-                Some(value)
-            }
-            LocalRead::WouldWait => None,
         })
     }
 
