@@ -7,7 +7,6 @@
 
 use bytes::Bytes;
 use distdb::base::hash;
-use distdb::base::protobuf::Encoding;
 use distdb::replication::raft::{
     Coalescer, Duties, Group, GroupId, Membership, Message, Options, Payload, ReplicaId, RoleName, Stored, decode,
 };
@@ -131,11 +130,11 @@ fn tick(trios: &mut [Trio], coalescers: &mut [Coalescer]) -> usize {
     }
     let mut bytes = 0;
     for coalescer in coalescers.iter_mut() {
-        coalescer.flush(Encoding::Protobuf, |_, frame| frames.push(frame));
+        coalescer.flush(|_, frame| frames.push(frame));
     }
     for frame in frames {
         bytes += frame.len();
-        for message in decode(Encoding::Protobuf, frame.into()).expect("own bytes are read") {
+        for message in decode(&frame.into()).expect("own bytes are read") {
             let trio = &mut trios[message.group.0 as usize];
             trio.groups[message.to.node.0 as usize - 1].step(message);
         }

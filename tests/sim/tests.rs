@@ -307,7 +307,7 @@ fn changed_seeds_break_nothing() {
 #[test]
 fn changed_protobuf_calls_break_nothing() {
     let mut random = Random::new(7, 2);
-    for (_, sample) in crate::codec::seeds::samples(distdb::base::protobuf::Encoding::Protobuf) {
+    for (_, sample) in crate::codec::seeds::samples() {
         (0..rounds()).for_each(|_| any_bytes::message(&changed(&sample, &mut random)));
     }
 }
@@ -347,11 +347,8 @@ fn seeds_of_our_formats_are_kept() {
         let row = encode(1, &[value, generator.value(data_type), Value::Null], &[data_type; 3]);
         keep("row", &name, &[&[3, choice, choice, choice], &row[..]].concat());
     }
-    for (name, bytes) in crate::codec::seeds::samples(distdb::base::protobuf::Encoding::Legacy) {
+    for (name, bytes) in crate::codec::seeds::samples() {
         keep("message", &name, &bytes);
-    }
-    for (name, bytes) in crate::codec::seeds::samples(distdb::base::protobuf::Encoding::Protobuf) {
-        keep("message", &format!("protobuf-{name}"), &bytes);
     }
     let shape = Shape { block_bytes: 300, restart_interval: 3, filter_bits_per_key: 10, compress: true };
     let mut builder = TableBuilder::new(shape, 7, 99);

@@ -4,8 +4,8 @@
 
 use super::varint::{self, put_number};
 
-/// `fixed32 magic = 1`, with which every outermost message begins. A legacy message has its version there, or the number of a
-/// node, tablet or SSTable, and none of these gets so large.
+/// `fixed32 magic = 1`, with which every outermost message begins. Readers check it, because the encoding of older releases has
+/// a version there, or the number of a node, tablet or SSTable, and none of these gets so large.
 pub const MAGIC: &[u8] = b"\x0Dddb1";
 
 const VARINT: u32 = 0;
@@ -15,31 +15,6 @@ const FIXED32: u32 = 5;
 
 /// The bytes that [`begin`] reserves for a length. They hold that of any message that a node accepts.
 const LENGTH_BYTES: usize = 4;
-
-/// How a message between nodes is encoded. A node reads both at any time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encoding {
-    /// Sent only during a rolling upgrade, until the cluster has the feature `protobuf_calls`.
-    Legacy,
-    Protobuf,
-}
-
-impl Encoding {
-    /// Both encodings.
-    pub const ALL: [Encoding; 2] = [Encoding::Legacy, Encoding::Protobuf];
-
-    /// The encoding to send, given whether the feature is enabled.
-    #[inline]
-    pub fn protobuf_if(is_enabled: bool) -> Encoding {
-        if is_enabled { Encoding::Protobuf } else { Encoding::Legacy }
-    }
-
-    /// The encoding of an outermost message.
-    #[inline]
-    pub fn of(message: &[u8]) -> Encoding {
-        Encoding::protobuf_if(message.starts_with(MAGIC))
-    }
-}
 
 #[inline]
 fn put_tag(number: u32, wire_type: u32, out: &mut Vec<u8>) {

@@ -7,9 +7,7 @@
 use super::bootstrap::LOOK_EVERY;
 use crate::{
     base::{
-        features::Feature,
         ids::{ClusterId, ShardId},
-        protobuf::Encoding,
         sqlstate::SqlState,
     },
     catalog::CLUSTER_SYSTEM_TABLET,
@@ -55,15 +53,8 @@ impl Contact {
 
     /// Asks to be taken in. Asked twice by the same folder, it is carried out once.
     async fn ask(&self, newcomer: &Newcomer) -> Result<Topology> {
-        let has_protobuf = self.peer().is_some_and(|peer| peer.affiliation.features.contains(Feature::ProtobufCalls));
         let request = Request::of(calls::ChangeTopology { change: Change::Join(Box::new(newcomer.clone())) });
-        let body = codec::encode_request(
-            Encoding::protobuf_if(has_protobuf),
-            CLUSTER_SYSTEM_TABLET,
-            &request,
-            None,
-            codec::CatalogForm::Version,
-        )?;
+        let body = codec::encode_request(CLUSTER_SYSTEM_TABLET, &request, None, codec::CatalogForm::Version)?;
         let answer = self.transport.call(ANYBODY, ShardId(0), Class::Operations, body, ANSWER_MAX).await?;
         let topology = codec::decode::<Result<Response>>(&answer, None)??.into_reply::<calls::ChangeTopology>()?;
         Ok(Arc::unwrap_or_clone(topology))

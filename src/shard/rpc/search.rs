@@ -11,13 +11,11 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{NodeId, ShardId, TabletId},
-        protobuf::Encoding,
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
+    catalog::CLUSTER_SYSTEM_TABLET,
     cluster::rebuild::lost_error,
     env::Env,
     error::{Effect, Error, Result},
@@ -30,7 +28,7 @@ use crate::{
     txn::Broken,
 };
 use bytes::Bytes;
-use std::{cell::RefCell, sync::Arc, time::Duration};
+use std::{cell::RefCell, time::Duration};
 
 /// How long a call may be in flight before its outcome counts as unknown, besides its wait for locks.
 const CALL_MAX: Duration = Duration::from_secs(30);
@@ -111,7 +109,7 @@ pub(super) async fn call(
         return Err(super::multi::no_replica(tablet));
     }
     let catalog = router.catalog();
-    let body = encode_with(router, tablet, &request, &catalog, usual_form(router))?;
+    let body = codec::encode_request(tablet, &request, Some(&catalog), CatalogForm::VersionOrDelta)?;
     let lock_wait = network.lock_waits.grant(request.lock_timeout(), body.len());
     let (changes, time) = (!request.is_idempotent(), CALL_MAX.saturating_add(lock_wait.time));
     let search_time = if request.awaits_election() { SEARCH_MAX } else { Duration::ZERO };
@@ -122,7 +120,7 @@ pub(super) async fn call(
             if let Some(core) = route.core_on(network.own()) {
                 let request = match request {
                     Some(request) => request,
-                    None => decode(&body, &catalog)?,
+                    None => codec::decode(&body, Some(&catalog))?,
                 };
                 // Boxed, or every call to another node would pay for its size.
                 return boxed(router.send_to_core(core, tablet, request)).await;
@@ -135,7 +133,8 @@ pub(super) async fn call(
                     Err(error) if is_first && needs_whole_catalog(router, &error) => is_first = false,
                     outcome => return outcome,
                 }
-                body = encode_with(router, tablet, &decode(&body, &catalog)?, &catalog, CatalogForm::Whole)?;
+                let request: Request = codec::decode(&body, Some(&catalog))?;
+                body = codec::encode_request(tablet, &request, Some(&catalog), CatalogForm::Whole)?;
             }
         }
     };
@@ -172,11 +171,11 @@ pub(super) async fn start_fragment(
     time: Duration,
     budget: &Budget,
 ) -> Result<Location> {
-    let (network, mut form) = (router.require_network()?, usual_form(router));
+    let (network, mut form) = (router.require_network()?, CatalogForm::VersionOrDelta);
     // The leader itself decides whether such a read may go on with another version of its table.
     let checks_schema = request.modify.is_none() && request.view.schema.is_some() && !network.is_multi(tablet);
     loop {
-        let (node, core, body) = address(encode_with(router, tablet, request, &router.catalog(), form)?);
+        let (node, core, body) = address(codec::encode_request(tablet, request, Some(&router.catalog()), form)?);
         let answer = network.transport.stream(node, core, Class::Fragments, body, time).await?;
         match Distant::open(router.env(), budget, answer).await {
             outcome if form == CatalogForm::WholeWithTables => return outcome.map(Location::Node),
@@ -189,33 +188,13 @@ pub(super) async fn start_fragment(
     }
 }
 
-fn usual_form(router: &Router) -> CatalogForm {
-    if router.is_enabled(Feature::ObjectLocks) { CatalogForm::VersionOrDelta } else { CatalogForm::Version }
-}
-
 fn needs_whole_catalog(router: &Router, error: &Error) -> bool {
     codec::lacks_catalog(error) && !router.tablets().own().is_broken(Broken::KeepsCatalogBack)
 }
 
-/// A request as it travels between nodes, in the encoding that all of them read.
+/// A request as it travels between nodes, for a caller that does not send it again with the whole catalog.
 pub(super) fn encode(router: &Router, tablet: TabletId, request: &impl codec::Message) -> Result<Bytes> {
-    encode_with(router, tablet, request, &router.catalog(), CatalogForm::Version)
-}
-
-fn encode_with(
-    router: &Router,
-    tablet: TabletId,
-    request: &impl codec::Message,
-    catalog: &Arc<Catalog>,
-    form: CatalogForm,
-) -> Result<Bytes> {
-    let encoding = Encoding::protobuf_if(router.is_enabled(Feature::ProtobufCalls));
-    codec::encode_request(encoding, tablet, request, Some(catalog), form)
-}
-
-/// Reads a call that this core has encoded.
-fn decode(body: &[u8], catalog: &Arc<Catalog>) -> Result<Request> {
-    codec::decode(codec::split_address(body)?.1, Some(catalog))
+    codec::encode_request(tablet, request, Some(&router.catalog()), CatalogForm::Version)
 }
 
 /// The end of a search (57P03). Nothing was done, or nothing that makes a difference: it may be tried again.

@@ -14,8 +14,6 @@ pub struct Traffic {
     pub core_requests: Counter,
     /// Everything put into a queue of another core: requests, replies, batches, credit and Raft messages.
     pub core_messages: Counter,
-    /// Requests and Raft parcels from other nodes that were not protobuf.
-    pub legacy_messages: Counter,
     /// Rows and index entries that scans have read on this core, before their filters.
     pub scanned_rows: Counter,
     /// Lookups and scanned versions that tablets have spent on the change streams of this core.
@@ -29,7 +27,6 @@ impl Traffic {
         registry.expose("distdb_oracle_calls", "Requests for an epoch to the timestamp oracle", &self.oracle_calls);
         registry.expose("distdb_core_requests", "Calls and fragments sent to other cores", &self.core_requests);
         registry.expose("distdb_core_messages", "Messages of any kind sent to other cores", &self.core_messages);
-        registry.expose("distdb_legacy_messages", "Messages received in the legacy encoding", &self.legacy_messages);
         registry.expose("distdb_scanned_rows", "Rows and index entries read by scans", &self.scanned_rows);
         registry.expose("distdb_change_steps", "Lookups and scanned versions of change streams", &self.change_steps);
     }

@@ -1,10 +1,10 @@
 //! What other nodes ask of this core, or of another one of this node by way of it.
 //!
-//! `docs/node-protocol.md` says what each class of traffic carries. A reply has the encoding of its request.
+//! `docs/node-protocol.md` says what each class of traffic carries.
 
 use super::Shard;
 use crate::{
-    base::{batch::Batch, boxed::boxed, ids::ShardId, protobuf::Encoding, sqlstate::SqlState},
+    base::{batch::Batch, boxed::boxed, ids::ShardId, sqlstate::SqlState},
     catalog::CLUSTER_SYSTEM_TABLET,
     cluster::Change,
     env::TaskClass,
@@ -27,19 +27,9 @@ const SHORT_ANSWER_BYTES: usize = 256;
 /// Takes what comes in.
 pub struct Server(pub Shard);
 
-impl Server {
-    fn note_received(&self, from: &Peer, body: &[u8]) {
-        self.0.kv().note_peer(from);
-        // An empty message only opens a connection.
-        if !body.is_empty() && Encoding::of(body) == Encoding::Legacy {
-            self.0.router().traffic().legacy_messages.increment();
-        }
-    }
-}
-
 impl Handler for Server {
     fn request(&self, request: transport::Request, reply: Reply) {
-        self.note_received(&request.from, &request.body);
+        self.0.kv().note_peer(&request.from);
         if request.class == Class::Bulk {
             let shard = self.0.clone();
             let installing = Box::pin(async move {
@@ -48,12 +38,9 @@ impl Handler for Server {
             });
             return reply.answer_with(TaskClass::Background, installing);
         }
-        let encoding = Encoding::of(&request.body);
         let serve = || match start(&self.0, request).unwrap_or_else(|error| Handling::Done(Err(error))) {
-            Handling::Done(answer) => reply.send(encode(encoding, &answer)),
-            Handling::Pending(work) => {
-                reply.answer_with(TaskClass::Query, async move { encode(encoding, &work.await) })
-            }
+            Handling::Done(answer) => reply.send(encode(&answer)),
+            Handling::Pending(work) => reply.answer_with(TaskClass::Query, async move { encode(&work.await) }),
         };
         // This is the connection's task, which must outlive a handler that panics. The dropped `Reply` tells the caller.
         if catch_unwind(AssertUnwindSafe(serve)).is_err() {
@@ -62,7 +49,7 @@ impl Handler for Server {
     }
 
     fn stream(&self, request: transport::Request, chunks: Chunks) {
-        self.note_received(&request.from, &request.body);
+        self.0.kv().note_peer(&request.from);
         let shard = self.0.clone();
         let env = shard.env().clone();
         env.spawn(TaskClass::Query, async move { stream(&shard, request, chunks).await }).detach();
@@ -73,12 +60,11 @@ impl Handler for Server {
         if check_member(&self.0, from).is_err() {
             return;
         }
-        self.note_received(from, &body);
+        self.0.kv().note_peer(from);
         if matches!(class, Class::Control | Class::Entries) {
             self.0.router().deliver(core, body);
         } else if !body.is_empty()
-            && let Ok((_, rest)) = codec::split_address(&body)
-            && let Ok(Request::Core(CoreRequest::AnnounceCommits(call))) = codec::decode::<Request>(rest, None)
+            && let Ok(Request::Core(CoreRequest::AnnounceCommits(call))) = codec::decode::<Request>(&body, None)
         {
             decisions::receive(self.0.router(), core, call);
         }
@@ -99,20 +85,21 @@ fn just_started() -> Error {
     Error::new(SqlState::CANNOT_CONNECT_NOW, "the node has just started")
 }
 
-fn encode(encoding: Encoding, answer: &Result<Response>) -> Result<Bytes> {
+fn encode(answer: &Result<Response>) -> Result<Bytes> {
     let mut bytes = Vec::with_capacity(SHORT_ANSWER_BYTES);
-    codec::encode_as(encoding, answer, None, &mut bytes).map_err(|error| error.with_effect(Effect::Unknown))?;
+    codec::encode(answer, None, &mut bytes).map_err(|error| error.with_effect(Effect::Unknown))?;
     Ok(Bytes::from(bytes))
 }
 
 /// Starts the calls for this core's tablets in the order of their arrival, as those of other cores are. Most end without a task.
-fn start(shard: &Shard, asked: transport::Request) -> Result<Handling<Response>> {
+fn start(shard: &Shard, mut asked: transport::Request) -> Result<Handling<Response>> {
     shard.router().network().ok_or_else(just_started)?;
-    let (address, rest) = codec::split_address(&asked.body)?;
+    asked.body = codec::translate_older_join(asked.body)?;
+    let address = codec::address(&asked.body)?;
     if address.is_forwarded {
         check_member(shard, &asked.from)?;
     }
-    let request: Request = read(shard, rest)?;
+    let request: Request = read(shard, &asked.body)?;
     let seldom_waits = request.seldom_waits();
     let is_for_tablets = seldom_waits
         || !matches!(request, Request::Core(_) | Request::Multi(_) | Request::Control(ControlRequest::Announce(_)));
@@ -188,18 +175,18 @@ async fn stream(shard: &Shard, request: transport::Request, mut chunks: Chunks) 
     // A fragment may work for long, or wait for a lock, without having anything to send.
     let abandoned = chunks.abandoned();
     let end = future::or(async { Err(abandoned.await) }, run(shard, &request, &mut chunks)).await;
-    let sent = send::<Result<Box<Summary>>>(&mut chunks, Encoding::of(&request.body), &end).await;
+    let sent = send::<Result<Box<Summary>>>(&mut chunks, &end).await;
     chunks.finish(sent);
 }
 
 async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -> Result<Box<Summary>> {
     check_member(shard, &request.from)?;
-    let (Address { tablet, is_forwarded }, rest) = codec::split_address(&request.body)?;
-    let fragment: FragmentRequest = match read(shard, rest) {
+    let Address { tablet, is_forwarded } = codec::address(&request.body)?;
+    let fragment: FragmentRequest = match read(shard, &request.body) {
         // The sender may have received a schema change first, and would use up its attempts before it arrives here.
         Err(error) if error.is_stale_catalog() && !error.has_outdated_sender() => {
             boxed(shard.control().try_refresh_catalog()).await;
-            read(shard, rest)?
+            read(shard, &request.body)?
         }
         outcome => outcome?,
     };
@@ -214,7 +201,7 @@ async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -
     while let Some(batch) = stream.next().await? {
         // As a batch and encoded, for as long as the reader takes.
         let _held = shard.scratch().budget().hold_result(2 * batch.bytes());
-        send::<Batch>(chunks, Encoding::of(&request.body), &batch).await?;
+        send::<Batch>(chunks, &batch).await?;
     }
     let mut summary = stream.summary();
     // What another core has said of settings is kept for a reader here, and there is none.
@@ -222,9 +209,9 @@ async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -
     Ok(Box::new(summary))
 }
 
-async fn send<T: codec::Message>(chunks: &mut Chunks, encoding: Encoding, part: &T) -> Result<()> {
+async fn send<T: codec::Message>(chunks: &mut Chunks, part: &T) -> Result<()> {
     let mut bytes = vec![0; 4];
-    codec::encode_as(encoding, part, None, &mut bytes)?;
+    codec::encode(part, None, &mut bytes)?;
     let length = (bytes.len() - 4) as u32;
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     chunks.send(Bytes::from(bytes)).await

@@ -124,52 +124,6 @@ fn features_are_enabled_when_the_last_node_is_upgraded() {
 }
 
 #[test]
-fn a_cluster_changes_to_protobuf_under_load_and_loses_no_write() {
-    with_machines_of(Plan { cores: 2, ..plan(1) }, |scenario| async move {
-        let (Scenario { env, machines, .. }, feature) = (&scenario, Feature::ProtobufCalls);
-        let [old, second, third] = &machines.all[..] else { panic!("three nodes") };
-        old.build.borrow_mut().features = Features::supported().without(Features(1 << feature as u32));
-        scenario.begin_with_table().await;
-        env.sleep(BALANCED).await;
-        let legacy_messages = || -> u64 {
-            let doors = machines.all.iter().flat_map(Machine::doors);
-            doors.map(|door| door.coordinator.shard().router().traffic().legacy_messages.get()).sum()
-        };
-        let before = legacy_messages();
-        fill_other_modes(&scenario, second, 1).await;
-        assert!(legacy_messages() > before, "the control: one node is old");
-
-        let (rows, is_over) = (std::cell::Cell::new(0_u32), std::cell::Cell::new(false));
-        let write = async |machine: &Machine| {
-            while !is_over.get() {
-                let last = rows.replace(rows.get() + 2);
-                let insert = format!("INSERT INTO late VALUES ({last} + 1), ({last} + 2) ON CONFLICT DO NOTHING");
-                insist(&scenario, machine, &insert).await;
-                env.sleep(Duration::from_millis(10)).await;
-            }
-        };
-        let upgrade = async {
-            old.build.replace(Build::current());
-            restart(&scenario, old).await;
-            until(&scenario, "enabling", || machines.all.iter().all(|it| shard(it).router().is_enabled(feature))).await;
-            let written = rows.get();
-            until(&scenario, "more writes", || rows.get() > written + 40).await;
-            is_over.set(true);
-        };
-        futures_lite::future::zip(upgrade, futures_lite::future::zip(write(second), write(third))).await;
-
-        env.sleep(BALANCED).await;
-        let before = legacy_messages();
-        fill_other_modes(&scenario, old, 11).await;
-        for machine in &machines.all {
-            assert_rows(&scenario, machine, rows.get()).await;
-            assert_other_modes(&scenario, machine, 20).await;
-        }
-        assert_eq!(legacy_messages(), before);
-    });
-}
-
-#[test]
 fn privileges_of_built_in_functions_wait_for_the_last_upgrade() {
     const REVOKE: &str = "REVOKE EXECUTE ON FUNCTION pg_sleep(float8) FROM PUBLIC";
     with_machines_of(plan(1), |scenario| async move {

@@ -117,6 +117,8 @@ mod multi_tests;
 mod new_row_tests;
 #[cfg(test)]
 mod notification_tests;
+#[cfg(test)]
+mod older_join_tests;
 mod outage;
 #[cfg(test)]
 mod outage_tests;

@@ -21,7 +21,7 @@ use crate::error::{Error, Result};
 use bytes::Bytes;
 use std::sync::Arc;
 
-pub(super) const VERSION: u8 = 1;
+const VERSION: u8 = 1;
 
 const RECORD: u8 = 65;
 
@@ -52,7 +52,7 @@ impl Write {
 
     /// Reads a record, and all of the bytes.
     pub fn decode(bytes: Bytes) -> Result<Write> {
-        whole(bytes, "a record", SqlState::DATA_CORRUPTED, |reader| {
+        whole(bytes, "a record", |reader| {
             reader.version()?;
             if reader.u8()? != RECORD {
                 return None;
@@ -62,7 +62,7 @@ impl Write {
             let flags = reader.u8()?;
             let snapshot = if flags & HAS_SNAPSHOT != 0 { Some(Box::new(reader.snapshot()?)) } else { None };
             let truncate_from = if flags & HAS_CUT != 0 { Some(Index(reader.number()?)) } else { None };
-            let entries = reader.entries(usize::MAX)?;
+            let entries = reader.entries()?;
             let known = flags & !(HAS_SNAPSHOT | HAS_CUT) == 0;
             known.then_some(Write { number: WriteNumber(0), hard_state, snapshot, truncate_from, entries })
         })
@@ -78,25 +78,20 @@ impl Snapshot {
 
     /// Reads a description, and all of the bytes.
     pub fn decode(bytes: Bytes) -> Result<Snapshot> {
-        whole(bytes, "a snapshot's description", SqlState::DATA_CORRUPTED, |reader| {
+        whole(bytes, "a snapshot's description", |reader| {
             reader.version()?;
             reader.snapshot()
         })
     }
 }
 
-pub(super) fn whole<T>(
-    bytes: Bytes,
-    what: &str,
-    state: SqlState,
-    read: impl FnOnce(&mut Reader) -> Option<T>,
-) -> Result<T> {
+fn whole<T>(bytes: Bytes, what: &str, read: impl FnOnce(&mut Reader) -> Option<T>) -> Result<T> {
     let mut reader = Reader(bytes);
     let version = reader.0.first().copied();
     match read(&mut reader) {
         Some(value) if reader.0.is_empty() => Ok(value),
         _ => {
-            let error = Error::new(state, format!("{what} of raft cannot be read"));
+            let error = Error::new(SqlState::DATA_CORRUPTED, format!("{what} of raft cannot be read"));
             Err(match version {
                 Some(version) if version > VERSION => {
                     error.with_detail(format!("it has version {version}, and this node knows {VERSION}"))
@@ -107,7 +102,7 @@ pub(super) fn whole<T>(
     }
 }
 
-pub(super) fn put(into: &mut Vec<u8>, mut number: u64) {
+fn put(into: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         into.push(number as u8 | 0x80);
         number >>= 7;
@@ -115,7 +110,7 @@ pub(super) fn put(into: &mut Vec<u8>, mut number: u64) {
     into.push(number as u8);
 }
 
-pub(super) fn put_replica(into: &mut Vec<u8>, id: ReplicaId) {
+fn put_replica(into: &mut Vec<u8>, id: ReplicaId) {
     put(into, id.node.0.into());
     put(into, id.incarnation.into());
 }
@@ -127,7 +122,7 @@ fn put_optional_replica(into: &mut Vec<u8>, id: Option<ReplicaId>) {
     }
 }
 
-pub(super) fn put_id(into: &mut Vec<u8>, id: EntryId) {
+fn put_id(into: &mut Vec<u8>, id: EntryId) {
     put(into, id.term.0);
     put(into, id.index.0);
 }
@@ -139,13 +134,13 @@ fn put_membership(into: &mut Vec<u8>, membership: &Membership) {
     }
 }
 
-pub(super) fn put_snapshot(into: &mut Vec<u8>, snapshot: &Snapshot) {
+fn put_snapshot(into: &mut Vec<u8>, snapshot: &Snapshot) {
     put_id(into, snapshot.id);
     put_membership(into, &snapshot.membership);
     put(into, snapshot.handle);
 }
 
-pub(super) fn put_entries(into: &mut Vec<u8>, entries: &[Entry]) {
+fn put_entries(into: &mut Vec<u8>, entries: &[Entry]) {
     into.reserve(entries.iter().map(Entry::size).sum());
     put(into, entries.len() as u64);
     for entry in entries {
@@ -166,20 +161,20 @@ pub(super) fn put_entries(into: &mut Vec<u8>, entries: &[Entry]) {
 }
 
 /// Takes things off the front; `None`: they are not there, or not what they should be.
-pub(super) struct Reader(pub Bytes);
+struct Reader(Bytes);
 
 impl Reader {
-    pub(super) fn u8(&mut self) -> Option<u8> {
+    fn u8(&mut self) -> Option<u8> {
         let byte = *self.0.first()?;
         bytes::Buf::advance(&mut self.0, 1);
         Some(byte)
     }
 
-    pub(super) fn version(&mut self) -> Option<()> {
+    fn version(&mut self) -> Option<()> {
         (self.u8()? == VERSION).then_some(())
     }
 
-    pub(super) fn flag(&mut self) -> Option<bool> {
+    fn flag(&mut self) -> Option<bool> {
         match self.u8()? {
             0 => Some(false),
             1 => Some(true),
@@ -187,7 +182,7 @@ impl Reader {
         }
     }
 
-    pub(super) fn number(&mut self) -> Option<u64> {
+    fn number(&mut self) -> Option<u64> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;
@@ -205,29 +200,21 @@ impl Reader {
     }
 
     /// A number of things, each at least a byte long.
-    pub(super) fn count(&mut self, max: usize) -> Option<usize> {
+    fn count(&mut self, max: usize) -> Option<usize> {
         let count = usize::try_from(self.number()?).ok()?;
         (count <= max && count <= self.0.len()).then_some(count)
     }
 
-    pub(super) fn node(&mut self) -> Option<NodeId> {
-        u32::try_from(self.number()?).ok().map(NodeId)
-    }
-
-    pub(super) fn incarnation_of(&mut self, node: NodeId) -> Option<ReplicaId> {
+    fn replica(&mut self) -> Option<ReplicaId> {
+        let node = NodeId(u32::try_from(self.number()?).ok()?);
         Some(ReplicaId { node, incarnation: u32::try_from(self.number()?).ok()? })
-    }
-
-    pub(super) fn replica(&mut self) -> Option<ReplicaId> {
-        let node = self.node()?;
-        self.incarnation_of(node)
     }
 
     fn optional_replica(&mut self) -> Option<Option<ReplicaId>> {
         if self.flag()? { self.replica().map(Some) } else { Some(None) }
     }
 
-    pub(super) fn id(&mut self) -> Option<EntryId> {
+    fn id(&mut self) -> Option<EntryId> {
         Some(EntryId { term: Term(self.number()?), index: Index(self.number()?) })
     }
 
@@ -241,12 +228,12 @@ impl Reader {
         Some(Membership { voters, outgoing, learners }).filter(Membership::is_sound).map(Arc::new)
     }
 
-    pub(super) fn snapshot(&mut self) -> Option<Snapshot> {
+    fn snapshot(&mut self) -> Option<Snapshot> {
         Some(Snapshot { id: self.id()?, membership: self.membership()?, handle: self.number()? })
     }
 
-    pub(super) fn entries(&mut self, max: usize) -> Option<Vec<Entry>> {
-        let count = self.count(max)?;
+    fn entries(&mut self) -> Option<Vec<Entry>> {
+        let count = self.count(usize::MAX)?;
         let mut entries = Vec::with_capacity(count.min(RAFT_APPEND_ENTRIES_MAX));
         for _ in 0..count {
             entries.push(self.entry()?);

@@ -5,10 +5,8 @@
 //! fall asleep goes along.
 
 use super::message::Message;
-use super::wire;
 use crate::base::ids::NodeId;
 use crate::base::limits::RAFT_HEARTBEATS_PER_FRAME_MAX;
-use crate::base::protobuf::Encoding;
 use std::collections::BTreeMap;
 
 /// Keeps heartbeats by the nodes that they go to. One node's own; made once and used for ever.
@@ -27,12 +25,12 @@ impl Coalescer {
         None
     }
 
-    /// Gives out what was kept, as the bytes of frames; [`wire::decode`] takes them apart.
-    pub fn flush(&mut self, encoding: Encoding, mut send: impl FnMut(NodeId, Vec<u8>)) {
+    /// Gives out what was kept, as the bytes of frames; [`decode`](super::decode) takes them apart.
+    pub fn flush(&mut self, mut send: impl FnMut(NodeId, Vec<u8>)) {
         for (node, messages) in &mut self.waiting {
             for frame in messages.chunks(RAFT_HEARTBEATS_PER_FRAME_MAX) {
                 let mut bytes = Vec::with_capacity(16 + frame.len() * 32);
-                wire::encode_beats(encoding, frame, &mut bytes);
+                frame.iter().for_each(|beat| beat.encode(&mut bytes));
                 send(*node, bytes);
             }
             messages.clear();
@@ -49,7 +47,7 @@ impl Coalescer {
 mod tests {
     use super::super::entry::{EntryId, GroupId, Index, ReplicaId, Term};
     use super::super::message::Body;
-    use super::{wire::decode, *};
+    use super::{super::decode, *};
 
     fn beat(group: u64, to: u32, body: Body) -> Message {
         Message { group: GroupId(group), from: ReplicaId::first(1), to: ReplicaId::first(to), term: Term(7), body }
@@ -57,42 +55,37 @@ mod tests {
 
     #[test]
     fn one_frame_a_node() {
-        for encoding in Encoding::ALL {
-            let mut coalescer = Coalescer::default();
-            let beats: Vec<Message> = [9, 2, u64::MAX, 0, 3]
-                .into_iter()
-                .flat_map(|group| {
-                    let heartbeat = Body::Heartbeat { commit: Index(group / 2), round: 3 };
-                    [beat(group, 2, heartbeat), beat(group, 3, Body::Sleep { last: EntryId::new(1, group) })]
-                })
-                .collect();
-            assert!(beats.iter().all(|message| coalescer.keep(message.clone()).is_none()));
-            let alone = beat(1, 2, Body::TimeoutNow);
-            assert_eq!(coalescer.keep(alone.clone()), Some(alone));
-            let mut frames = Vec::new();
-            coalescer.flush(encoding, |node, bytes| frames.push((node, decode(encoding, bytes.into()).unwrap())));
-            assert_eq!(frames.len(), 2);
-            for (node, messages) in frames {
-                let expected: Vec<Message> = beats.iter().filter(|beat| beat.to.node == node).cloned().collect();
-                assert_eq!(messages, expected);
-            }
-            coalescer.flush(encoding, |_, _| panic!("nothing is left"));
+        let mut coalescer = Coalescer::default();
+        let beats: Vec<Message> = [9, 2, u64::MAX, 0, 3]
+            .into_iter()
+            .flat_map(|group| {
+                let heartbeat = Body::Heartbeat { commit: Index(group / 2), round: 3 };
+                [beat(group, 2, heartbeat), beat(group, 3, Body::Sleep { last: EntryId::new(1, group) })]
+            })
+            .collect();
+        assert!(beats.iter().all(|message| coalescer.keep(message.clone()).is_none()));
+        let alone = beat(1, 2, Body::TimeoutNow);
+        assert_eq!(coalescer.keep(alone.clone()), Some(alone));
+        let mut frames = Vec::new();
+        coalescer.flush(|node, bytes| frames.push((node, decode(&bytes.into()).unwrap())));
+        assert_eq!(frames.len(), 2);
+        for (node, messages) in frames {
+            let expected: Vec<Message> = beats.iter().filter(|beat| beat.to.node == node).cloned().collect();
+            assert_eq!(messages, expected);
         }
+        coalescer.flush(|_, _| panic!("nothing is left"));
     }
 
     #[test]
     fn frames_are_bounded_and_small() {
-        for (encoding, beat_bytes) in [(Encoding::Legacy, 8), (Encoding::Protobuf, 16)] {
-            let mut coalescer = Coalescer::default();
-            let groups = RAFT_HEARTBEATS_PER_FRAME_MAX as u64 + 1;
-            for group in 0..groups {
-                coalescer.keep(beat(group, 2, Body::Heartbeat { commit: Index(5), round: 0 }));
-            }
-            let mut sizes = Vec::new();
-            coalescer
-                .flush(encoding, |_, bytes| sizes.push((bytes.len(), decode(encoding, bytes.into()).unwrap().len())));
-            assert_eq!(sizes.iter().map(|(_, count)| *count).collect::<Vec<_>>(), [groups as usize - 1, 1]);
-            assert!(sizes[0].0 < beat_bytes * groups as usize, "{sizes:?}");
+        let mut coalescer = Coalescer::default();
+        let groups = RAFT_HEARTBEATS_PER_FRAME_MAX as u64 + 1;
+        for group in 0..groups {
+            coalescer.keep(beat(group, 2, Body::Heartbeat { commit: Index(5), round: 0 }));
         }
+        let mut sizes = Vec::new();
+        coalescer.flush(|_, bytes| sizes.push((bytes.len(), decode(&bytes.into()).unwrap().len())));
+        assert_eq!(sizes.iter().map(|(_, count)| *count).collect::<Vec<_>>(), [groups as usize - 1, 1]);
+        assert!(sizes[0].0 < 16 * groups as usize, "{sizes:?}");
     }
 }

@@ -1,16 +1,13 @@
 //! The property that the unit tests and the fuzz target check on damaged bytes.
 
 use super::{Write, decode};
-use crate::base::protobuf::Encoding;
 
 /// Panics unless a message or record that decodes can be encoded, and then decodes to the same.
 pub fn check(bytes: &[u8]) {
-    for encoding in Encoding::ALL {
-        for message in decode(encoding, bytes.to_vec().into()).into_iter().flatten() {
-            let mut again = Vec::new();
-            message.encode(encoding, &mut again);
-            assert_eq!(decode(encoding, again.into()).ok(), Some(vec![message]));
-        }
+    for message in decode(&bytes.to_vec().into()).into_iter().flatten() {
+        let mut again = Vec::new();
+        message.encode(&mut again);
+        assert_eq!(decode(&again.into()).ok(), Some(vec![message]));
     }
     if let Ok(record) = Write::decode(bytes.to_vec().into()) {
         let mut again = Vec::new();

@@ -255,7 +255,7 @@ mod tests {
             assert_eq!(bytes, bytes_of(&values));
             let mut reader = Reader::new(&bytes, None);
             assert_eq!(format!("{:?}", read_column(&mut reader, rows).unwrap()), format!("{column:?}"));
-            reader.finish().unwrap();
+            assert!(reader.rest().is_empty());
         }
     }
 }

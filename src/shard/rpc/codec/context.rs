@@ -18,7 +18,7 @@ use crate::{
     },
     catalog::{self, Catalog, Delta},
     error::{Error, Result},
-    sql::expr::{Context, SessionFacts, SettingChange, context::Effects},
+    sql::expr::{Context, SessionFacts, context::Effects},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -174,8 +174,6 @@ impl Form for BTreeMap<String, String> {
     }
 }
 
-record!(SettingChange { name, value, local });
-
 /// Nothing reads it: whoever receives it may take the catalog that is at hand.
 const ANY: u8 = 0;
 /// The one with this version.
@@ -184,7 +182,7 @@ const VERSION: u8 = 1;
 const WHOLE: u8 = 2;
 /// The one with this version, and a session's temporary objects as their rows.
 const OVERLAID: u8 = 3;
-/// One that nobody else has, as a delta from the sender's. Needs the feature `object_locks`.
+/// One that nobody else has, as a delta from the sender's.
 const DELTA: u8 = 4;
 
 /// The messages with which a receiver refuses a delta or a version. Senders recognize them, so they are part of the protocol.

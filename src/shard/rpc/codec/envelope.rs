@@ -13,7 +13,10 @@
 //! 7 Credit     serial                             batches u32
 //! ```
 
-use super::{Message, VERSION, broken, decode, encode, reader::unknown_tag};
+use super::{
+    Message, VERSION, decode, encode,
+    reader::{broken, unknown_tag},
+};
 use crate::{
     base::ids::{ShardId, TabletId},
     catalog::Catalog,

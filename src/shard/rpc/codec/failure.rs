@@ -1,4 +1,4 @@
-//! The form of errors: all that a client may be told; of what caused them the text.
+//! The form of the errors of subplans in a context: all that a client may be told; of what caused them the text.
 
 use super::{
     form::{Form, choice, record},
@@ -120,25 +120,5 @@ impl Form for Error {
             error = error.with_not_owner(entry);
         }
         read_text(error, from, |error, cause| error.with_cause(Cause(cause)))
-    }
-}
-
-/// What was answered, or why not.
-impl<T: Form> Form for Result<T> {
-    fn write(&self, to: &mut Writer<'_>) {
-        match self {
-            Ok(value) => {
-                to.byte(0);
-                value.write(to);
-            }
-            Err(error) => {
-                to.byte(1);
-                error.write(to);
-            }
-        }
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Result<T>> {
-        Ok(if bool::read(from)? { Err(Error::read(from)?) } else { Ok(T::read(from)?) })
     }
 }

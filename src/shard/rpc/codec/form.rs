@@ -8,7 +8,7 @@ use super::{
     writer::Writer,
 };
 use crate::error::Result;
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 /// Values that travel.
 pub trait Form: Sized {
@@ -224,29 +224,6 @@ impl<const N: usize> Form for [u8; N] {
 
     fn read(from: &mut Reader<'_>) -> Result<[u8; N]> {
         from.array()
-    }
-}
-
-impl Form for Duration {
-    fn write(&self, to: &mut Writer<'_>) {
-        to.number(self.as_secs());
-        to.number(u64::from(self.subsec_nanos()));
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Duration> {
-        let (seconds, nanos) = (from.number()?, u32::read(from)?);
-        if nanos < 1_000_000_000 { Ok(Duration::new(seconds, nanos)) } else { Err(broken("a time is out of range")) }
-    }
-}
-
-impl Form for RangeInclusive<u32> {
-    fn write(&self, to: &mut Writer<'_>) {
-        self.start().write(to);
-        self.end().write(to);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<RangeInclusive<u32>> {
-        Ok(u32::read(from)?..=u32::read(from)?)
     }
 }
 

@@ -1,8 +1,7 @@
 //! The wire form of what cores ask of each other: requests, fragments, batches, answers, errors. Bytes from values and
 //! values from bytes; nothing here sends or waits.
 //!
-//! A message is protobuf (`protobuf/`), or during a rolling upgrade has the legacy encoding (`legacy/`). Both embed plans, values
-//! and batches as their [`Form`], which the other files define:
+//! A message is protobuf (`protobuf/`). It embeds plans, values and batches as their [`Form`], which the other files define:
 //!
 //! ```text
 //! whole numbers that tend to be small: LEB128, signed ones in zigzag · u64, floats: 8 bytes little-endian
@@ -33,8 +32,8 @@ mod expression;
 mod failure;
 mod form;
 mod function;
-pub(super) mod legacy;
 mod measurements;
+mod older_join;
 mod plan;
 pub(super) mod protobuf;
 mod reader;
@@ -52,15 +51,17 @@ mod tests;
 
 pub(crate) use context::{CatalogForm, lacks_catalog};
 pub(crate) use envelope::{Place, Refused, decode_answer, decode_ask, encode_answer, encode_ask};
-pub(super) use form::Form;
+use form::Form;
+pub(crate) use older_join::translate_older_join;
+pub(crate) use protobuf::address;
+pub(super) use protobuf::{calls::encode_calls, forwarded};
 pub(super) use reader::Reader;
-use reader::broken;
 pub(crate) use tables::lacks_table_version;
 pub(super) use writer::Writer;
 
 use super::{FragmentRequest, Request, Response, Summary};
 use crate::{
-    base::{batch::Batch, features::ENCODINGS, ids::TabletId, protobuf::Encoding},
+    base::{batch::Batch, features::ENCODINGS, ids::TabletId},
     catalog::Catalog,
     error::{Effect, Result},
 };
@@ -71,7 +72,7 @@ use std::sync::Arc;
 pub const VERSION: u8 = *ENCODINGS.start();
 
 /// What travels by itself.
-pub trait Message: Form + protobuf::Field {
+pub trait Message: protobuf::Field {
     const KIND: u8;
     /// What is known of the work when the message cannot be read.
     const EFFECT: Effect;
@@ -94,16 +95,6 @@ messages! {
     5 Result<Box<Summary>>, Unknown;
 }
 
-/// Implements both encodings for a family's table.
-macro_rules! encode_calls {
-    ($($table:tt)*) => {
-        $crate::rpc::codec::protobuf::calls::protobuf_calls! { $($table)* }
-        $crate::rpc::codec::legacy::calls::legacy_calls! { $($table)* }
-    };
-}
-
-pub(super) use encode_calls;
-
 /// What a request between nodes is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
@@ -112,25 +103,14 @@ pub(crate) struct Address {
     pub is_forwarded: bool,
 }
 
-/// Adds a message to a buffer, as protobuf. `catalog` is the sender's own, for requests and fragments; what the buffer holds after an
-/// error is of no use.
+/// Adds a message to a buffer. `catalog` is the sender's own, for requests and fragments; what the buffer holds after an error is
+/// of no use.
 pub fn encode<T: Message>(message: &T, catalog: Option<&Arc<Catalog>>, out: &mut Vec<u8>) -> Result<()> {
-    encode_as(Encoding::Protobuf, message, catalog, out)
-}
-
-/// [`encode`] in either encoding.
-pub fn encode_as<T: Message>(
-    encoding: Encoding,
-    message: &T,
-    catalog: Option<&Arc<Catalog>>,
-    out: &mut Vec<u8>,
-) -> Result<()> {
-    write_message(encoding, None, message, Writer::new(out, catalog))
+    protobuf::encode(None, message, Writer::new(out, catalog))
 }
 
 /// A call or a fragment for another node. If its expressions may read the catalog, the caller handles [`lacks_catalog`].
 pub(crate) fn encode_request<T: Message>(
-    encoding: Encoding,
     tablet: TabletId,
     request: &T,
     catalog: Option<&Arc<Catalog>>,
@@ -141,46 +121,11 @@ pub(crate) fn encode_request<T: Message>(
     let mut body = Vec::with_capacity(USUAL_BYTES);
     let mut writer = Writer::new(&mut body, catalog);
     writer.catalog_form = catalog_form;
-    write_message(encoding, Some(tablet), request, writer)?;
+    protobuf::encode(Some(tablet), request, writer)?;
     Ok(body.into())
 }
 
-fn write_message<T: Message>(
-    encoding: Encoding,
-    tablet: Option<TabletId>,
-    message: &T,
-    mut to: Writer<'_>,
-) -> Result<()> {
-    match encoding {
-        Encoding::Legacy => legacy::encode(tablet, message, &mut to),
-        Encoding::Protobuf => protobuf::encode(tablet, message, &mut to),
-    }
-    to.finish()
-}
-
-/// A copy of an encoded request that its receiver is to forward.
-pub(super) fn forwarded(request: &[u8]) -> Bytes {
-    Bytes::from(match Encoding::of(request) {
-        Encoding::Legacy => legacy::forwarded(request),
-        Encoding::Protobuf => protobuf::forwarded(request),
-    })
-}
-
-/// The address of an encoded request, and the bytes for [`decode`].
-pub(crate) fn split_address(request: &[u8]) -> Result<(Address, &[u8])> {
-    let split = match Encoding::of(request) {
-        Encoding::Legacy => legacy::split_address(request),
-        Encoding::Protobuf => protobuf::address(request).map(|address| (address, request)),
-    };
-    split.ok_or_else(|| broken("it does not say what it is for"))
-}
-
-/// Reads a message of either encoding that fills all bytes. `catalog` is the receiver's own, for requests and fragments.
+/// Reads a message that fills all bytes. `catalog` is the receiver's own, for requests and fragments.
 pub fn decode<T: Message>(bytes: &[u8], catalog: Option<&Arc<Catalog>>) -> Result<T> {
-    let mut reader = Reader::new(bytes, catalog);
-    let message = match Encoding::of(bytes) {
-        Encoding::Legacy => legacy::decode::<T>(reader),
-        Encoding::Protobuf => protobuf::decode::<T>(bytes, &mut reader),
-    };
-    message.map_err(|error| error.with_effect(T::EFFECT))
+    protobuf::decode::<T>(bytes, &mut Reader::new(bytes, catalog)).map_err(|error| error.with_effect(T::EFFECT))
 }

@@ -69,7 +69,7 @@ impl Form for Arc<Node> {
     }
 }
 
-/// Added to the byte of a scan's `covered` if `rows_per_key` follows, which nodes without the feature `application_sql` refuse.
+/// Added to the byte of a scan's `covered` if `rows_per_key` follows.
 const HAS_ROWS_PER_KEY: u8 = 2;
 
 impl Form for Scan {

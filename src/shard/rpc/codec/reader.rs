@@ -38,20 +38,11 @@ impl<'a> Reader<'a> {
         Reader { rest: bytes, catalog, shared: Vec::new(), repeated: 0, depth_left, deepest: depth_left }
     }
 
-    /// Whether all was read.
-    pub fn finish(self) -> Result<()> {
-        if self.rest.is_empty() { Ok(()) } else { Err(broken("it is longer than what it says")) }
-    }
-
     /// Reads the form that fills a protobuf field. It may refer to the shared parts of the fields before it.
     pub(super) fn embedded<T: Form>(&mut self, field: &'a [u8]) -> Result<T> {
         self.rest = field;
         let value = T::read(self)?;
-        if self.is_at_end() { Ok(value) } else { Err(broken("it is longer than what it says")) }
-    }
-
-    pub(super) fn is_at_end(&self) -> bool {
-        self.rest.is_empty()
+        if self.rest.is_empty() { Ok(value) } else { Err(broken("it is longer than what it says")) }
     }
 
     pub(super) fn catalog(&self) -> Result<&'a Arc<Catalog>> {

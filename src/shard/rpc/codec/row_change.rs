@@ -1,4 +1,4 @@
-//! The encoding of write programs and their calls.
+//! The encoding of write programs.
 
 use super::{
     form::{Form, choice, record},
@@ -7,25 +7,14 @@ use super::{
 };
 use crate::{
     error::Result,
-    rpc::{
-        batch::{BatchAction, BatchPart, BatchResult, BatchStep, ChangedRows, PartOutcome},
-        row_change::{ChangeRef, ClaimOutcome, RowStep, RowWriter, StepOutcome},
-    },
-    sql::program::change::{Action, Applied, Code, CompiledChange, Results},
+    rpc::row_change::ChangeRef,
+    sql::program::change::{Action, Code, CompiledChange, Results},
 };
 use std::sync::Arc;
 
 const ID: u8 = 1;
 const WHOLE: u8 = 2;
 
-record!(RowStep { change, key, arguments });
-record!(BatchPart { tablet, writer, steps });
-record!(BatchStep { statement, tables, action });
-record!(ChangedRows { count, returned });
-record!(PartOutcome { results, is_settled });
-record!(RowWriter { transaction, view, tables, lock_timeout, may_move, follower, is_latest });
-record!(ClaimOutcome { applied, skipped, committed });
-record!(StepOutcome { applied, remote, moved, row });
 record!(Code { inserts, filter, action, results, looks_first });
 record!(Results { checks, returning });
 
@@ -34,26 +23,6 @@ choice!(Action, "action of a row program":
     2 Delete,
     3 Keep,
     4 Lock,
-);
-
-choice!(BatchAction, "statement of a batch":
-    1 Change(step),
-    2 Insert(writes),
-    3 Read(key),
-    4 ReadLatest(key),
-    5 ChangePrefix(step),
-);
-
-choice!(BatchResult, "result in a batch":
-    1 Changed(returned),
-    2 Row(row),
-    3 ChangedRows(rows),
-);
-
-choice!(Applied, "result of a row program":
-    1 Changed(returned),
-    2 Unchanged,
-    3 GaveUp,
 );
 
 /// The id of a program. Only committed tables have programs, so a version stands for one definition. The hash is a cryptographic one

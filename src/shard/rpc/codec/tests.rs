@@ -6,6 +6,7 @@ use crate::{
         ids::{ShardId, TabletId},
         limits,
         sqlstate::SqlState,
+        text::parse_hexadecimal,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -266,24 +267,26 @@ fn depth_is_bounded() {
 fn node_local_calls_have_no_encoding() {
     let (orders, reports) = (NodeLocal(queue::bounded(1).1), NodeLocal(queue::bounded(1).0));
     let call = Request::of(calls::HoldFiles { orders, reports });
-    assert!(decode::<Request>(&[VERSION, Request::KIND, 46], None).is_err());
+    let error = decode::<Request>(b"\x0Dddb1\x22\x07\xF2\x02\x04\x0A\x00\x12\x00", None).err().unwrap();
+    assert!(error.detail().unwrap().contains("cannot come from another node"), "{error:?}");
     assert!(through(&call, &Arc::default()).is_err());
 }
 
 #[test]
-fn other_versions_and_kinds_are_refused() {
-    let mut bytes = Vec::new();
-    encode_as(Encoding::Legacy, &Request::of(calls::Flush), None, &mut bytes).unwrap();
-    assert_eq!(bytes, [VERSION, Request::KIND, 18]);
-    for place in 0..3 {
-        let mut other = bytes.clone();
-        other[place] = 99;
-        let error = decode::<Request>(&other, None).err().unwrap();
-        assert_eq!((error.state(), error.effect()), (SqlState::FEATURE_NOT_SUPPORTED, Effect::NotDone));
+fn the_encoding_of_older_releases_is_refused() {
+    // `Get` for tablet 7, and its reply.
+    let request = Bytes::from(parse_hexadecimal("070000000401010900000000000000000000016b").unwrap());
+    let reply = parse_hexadecimal("0403000101010176").unwrap();
+    assert_eq!(translate_older_join(request.clone()).unwrap(), request);
+    for (error, effect) in [
+        (address(&request).err(), Effect::NotDone),
+        (decode::<Request>(&request, None).err(), Effect::NotDone),
+        (decode::<Result<Response>>(&reply, None).err(), Effect::Unknown),
+    ] {
+        let error = error.expect("it is refused");
+        assert_eq!((error.state(), error.effect()), (SqlState::FEATURE_NOT_SUPPORTED, effect));
+        assert!(error.hint().unwrap().starts_with("Upgrade that node."), "{error:?}");
     }
-    bytes.push(0);
-    assert_eq!(decode::<Request>(&bytes, None).err().unwrap().state(), SqlState::PROTOCOL_VIOLATION);
-    assert_eq!(decode::<Result<Response>>(&bytes, None).unwrap_err().effect(), Effect::Unknown);
 }
 
 #[test]
@@ -341,12 +344,8 @@ fn try_read<T: Message>(bytes: &[u8], catalog: &Arc<Catalog>) -> bool {
 
 /// Every beginning is refused; every changed byte is refused or means something else. Nothing panics.
 fn broken<T: Message>(message: &T, random: &mut Generator) {
-    Encoding::ALL.into_iter().for_each(|encoding| broken_as(encoding, message, random));
-}
-
-fn broken_as<T: Message>(encoding: Encoding, message: &T, random: &mut Generator) {
     let (mut bytes, catalog) = (Vec::new(), Arc::new(Catalog::bootstrap(2)));
-    encode_as(encoding, message, Some(&catalog), &mut bytes).unwrap();
+    encode(message, Some(&catalog), &mut bytes).unwrap();
     for end in 0..bytes.len() {
         assert!(!try_read::<T>(&bytes[..end], &catalog), "cut at {end}");
     }
@@ -370,6 +369,5 @@ fn broken_messages_are_refused() {
     let (_, node) = scan();
     broken(&fragment(Arc::new(node), None), random);
     // A count that promises more than there is allocates nothing.
-    let kind = <Result<Response> as Message>::KIND;
-    assert!(decode::<Result<Response>>(&[VERSION, kind, 0, 2, 0xFF, 0xFF, 0xFF, 0xFF, 0x0F], None).is_err());
+    assert!(Vec::<Value>::read(&mut Reader::new(&[0xFF, 0xFF, 0xFF, 0xFF, 0x0F], None)).is_err());
 }

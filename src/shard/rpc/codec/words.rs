@@ -1,4 +1,4 @@
-//! The forms of ids, times, packs of writes, and the placement of rows.
+//! The forms of ids, packs of writes, and the placement of rows.
 
 use super::{
     form::{Form, named, named_in_arc},
@@ -7,9 +7,8 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{DatabaseId, IndexId, NodeId, PartitionId, ShardId, StorageId, TableId, TabletId, TransactionId},
+        ids::{DatabaseId, IndexId, NodeId, ShardId, StorageId, TableId, TabletId},
         pack::Pack,
-        time::Timestamp,
     },
     cluster::{Change, Topology, encoding},
     error::Result,
@@ -34,7 +33,7 @@ macro_rules! newtype {
     };
 }
 
-newtype!(DatabaseId IndexId NodeId PartitionId ShardId TabletId StorageId TableId TransactionId Timestamp);
+newtype!(DatabaseId IndexId NodeId ShardId TabletId StorageId TableId);
 
 /// As it lies in memory.
 impl Form for Pack {
@@ -44,16 +43,6 @@ impl Form for Pack {
 
     fn read(from: &mut Reader<'_>) -> Result<Pack> {
         Pack::from_bytes(from.bytes()?.to_vec()).ok_or_else(|| broken("a pack holds something that is no write"))
-    }
-}
-
-impl Form for crate::base::position::Intervals {
-    fn write(&self, to: &mut Writer<'_>) {
-        self.bounds().to_vec().write(to);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self> {
-        Vec::<Vec<u8>>::read(from)?.try_into().map_err(broken)
     }
 }
 

@@ -77,7 +77,7 @@ impl<'a> Writer<'a> {
     }
 
     #[inline]
-    pub(in crate::rpc) fn byte(&mut self, byte: u8) {
+    pub(super) fn byte(&mut self, byte: u8) {
         self.out.push(byte);
     }
 

@@ -11,7 +11,7 @@ use super::{
     part::{self, Part},
 };
 use crate::{
-    base::{ids::TabletId, limits::SNAPSHOT_MANIFEST_BYTES_MAX, protobuf::Encoding, sqlstate::SqlState},
+    base::{ids::TabletId, limits::SNAPSHOT_MANIFEST_BYTES_MAX, sqlstate::SqlState},
     env::TaskClass,
     error::{Error, Result},
     storage::{
@@ -79,7 +79,7 @@ impl Drop for Taking<'_> {
 impl Replicas {
     /// Takes a piece of a snapshot in, and answers it.
     pub async fn take_part(&self, bytes: Bytes) -> Result<Bytes> {
-        let (encoding, part) = (Encoding::of(&bytes), Part::decode(bytes)?);
+        let part = Part::decode(bytes)?;
         let replica = self.replica(part.tablet).filter(|replica| replica.id == part.to);
         let refused = |why| Error::new(SqlState::CANNOT_CONNECT_NOW, format!("tablet {}: {why}", part.tablet));
         let replica = replica.ok_or_else(|| refused("the replica is not here"))?;
@@ -90,7 +90,7 @@ impl Replicas {
         let before = replica.arrival.take();
         let (arrival, missing) = self.take_in(&replica, before, part).await?;
         *replica.arrival.borrow_mut() = Some(arrival);
-        Ok(part::encode_missing(encoding, &missing))
+        Ok(part::encode_missing(&missing))
     }
 
     async fn take_in(&self, replica: &Replica, before: Option<Arrival>, part: Part) -> Result<(Arrival, Vec<u64>)> {

@@ -8,11 +8,11 @@
 //! Nothing of it is on disk. A core that has started, or has seen the members of a group change, may lack what others have heard: it
 //! does not count until it has been handed an epoch again. Nor is it of any use where leaders read by lease, without a round.
 
-use super::{Replica, Replicas, legacy};
+use super::{Replica, Replicas};
 use crate::{
     base::{
         ids::{NodeId, TabletId},
-        protobuf::{self, Encoding},
+        protobuf,
         time::Timestamp,
     },
     env::signal::Signal,
@@ -40,47 +40,28 @@ pub(super) struct Preface {
 }
 
 impl Preface {
-    /// What a parcel holds before its first message is appended.
-    pub fn empty_parcel(encoding: Encoding) -> &'static [u8] {
-        match encoding {
-            Encoding::Legacy => &[0; legacy::PREFACE_BYTES],
-            Encoding::Protobuf => protobuf::MAGIC,
-        }
-    }
-
-    /// Completes a parcel that began as [`Preface::empty_parcel`].
+    /// Completes a parcel.
     pub fn seal(&self, mut parcel: Vec<u8>) -> Bytes {
-        match Encoding::of(&parcel) {
-            Encoding::Legacy => legacy::put_preface(self, &mut parcel),
-            Encoding::Protobuf => {
-                let start = protobuf::begin(PREFACE, &mut parcel);
-                protobuf::put_varints(&[self.node.0.into(), self.is_whole.into(), self.is_paused.into()], &mut parcel);
-                for (number, time) in [(4, self.clock), (5, self.epoch), (6, self.fenced)] {
-                    protobuf::put_fixed64(number, time.0, &mut parcel);
-                }
-                protobuf::end(start, &mut parcel);
-            }
+        let start = protobuf::begin(PREFACE, &mut parcel);
+        protobuf::put_varints(&[self.node.0.into(), self.is_whole.into(), self.is_paused.into()], &mut parcel);
+        for (number, time) in [(4, self.clock), (5, self.epoch), (6, self.fenced)] {
+            protobuf::put_fixed64(number, time.0, &mut parcel);
         }
+        protobuf::end(start, &mut parcel);
         parcel.into()
     }
 
     /// A parcel without messages.
-    pub fn sign_of_life(&self, encoding: Encoding) -> Bytes {
-        self.seal(Preface::empty_parcel(encoding).to_vec())
+    pub fn sign_of_life(&self) -> Bytes {
+        self.seal(protobuf::MAGIC.to_vec())
     }
 
-    /// Reads the preface of a parcel, and leaves the bytes from which its messages are decoded.
-    pub fn take(parcel: &mut Bytes) -> Option<Preface> {
-        let preface = match Encoding::of(parcel) {
-            Encoding::Legacy => legacy::take_preface(parcel)?,
-            Encoding::Protobuf => {
-                let bytes = protobuf::read_integers_and::<0>(parcel, PREFACE)?.1?;
-                let [node, whole, paused, times @ ..] = protobuf::read_integers::<6>(bytes, |_, _| Some(()))?;
-                let (node, [clock, epoch, fenced]) = (NodeId(node.try_into().ok()?), times.map(Timestamp));
-                Preface { node, clock, epoch, fenced, is_whole: whole != 0, is_paused: paused != 0 }
-            }
-        };
-        let Preface { clock, epoch, fenced, .. } = preface;
+    /// Reads the preface of a parcel.
+    pub fn of(parcel: &[u8]) -> Option<Preface> {
+        let bytes = protobuf::read_integers_and::<0>(parcel, PREFACE)?.1?;
+        let [node, whole, paused, times @ ..] = protobuf::read_integers::<6>(bytes, |_, _| Some(()))?;
+        let (node, [clock, epoch, fenced]) = (NodeId(node.try_into().ok()?), times.map(Timestamp));
+        let preface = Preface { node, clock, epoch, fenced, is_whole: whole != 0, is_paused: paused != 0 };
         // A clock never goes back, and after such a time there would soon be none left.
         (epoch.max(fenced) <= clock && clock.millis() < Timestamp::MAX.millis()).then_some(preface)
     }
@@ -209,18 +190,16 @@ mod tests {
     fn a_preface_comes_back_and_a_senseless_one_is_refused() {
         let [fenced, epoch, clock] = [7, 8, 9].map(Timestamp::from_millis);
         let preface = Preface { node: NodeId(70_000), clock, epoch, fenced, is_whole: true, is_paused: true };
-        for encoding in Encoding::ALL {
-            let bytes = preface.sign_of_life(encoding);
-            assert_eq!(Preface::take(&mut bytes.clone()), Some(preface));
-            assert!((0..bytes.len()).all(|end| Preface::take(&mut bytes.slice(..end)).is_none()));
-            let later = clock.next();
-            for senseless in [
-                Preface { epoch: later, ..preface },
-                Preface { fenced: later, ..preface },
-                Preface { clock: Timestamp::MAX, ..preface },
-            ] {
-                assert_eq!(Preface::take(&mut senseless.sign_of_life(encoding)), None);
-            }
+        let bytes = preface.sign_of_life();
+        assert_eq!(Preface::of(&bytes), Some(preface));
+        assert!((0..bytes.len()).all(|end| Preface::of(&bytes[..end]).is_none()));
+        let later = clock.next();
+        for senseless in [
+            Preface { epoch: later, ..preface },
+            Preface { fenced: later, ..preface },
+            Preface { clock: Timestamp::MAX, ..preface },
+        ] {
+            assert_eq!(Preface::of(&senseless.sign_of_life()), None);
         }
     }
 
@@ -229,8 +208,8 @@ mod tests {
         let [fenced, epoch, clock] = [7, 8, 9].map(Timestamp);
         let preface = Preface { node: NodeId(3), clock, epoch, fenced, is_whole: true, is_paused: false };
         let parcel = crate::declared::Declared::new("raft", "Parcel");
-        let (text, again) = parcel.read(&preface.sign_of_life(Encoding::Protobuf));
+        let (text, again) = parcel.read(&preface.sign_of_life());
         assert_eq!(text, "preface=(node=3 is_whole=true clock=9 epoch=8 fenced=7)");
-        assert_eq!(Preface::take(&mut Bytes::from(again)), Some(preface));
+        assert_eq!(Preface::of(&again), Some(preface));
     }
 }

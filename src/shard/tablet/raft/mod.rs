@@ -26,7 +26,6 @@ mod due;
 mod hearsay;
 mod integrity;
 mod keep;
-mod legacy;
 mod part;
 mod post;
 mod private;
@@ -62,7 +61,6 @@ use crate::{
     base::{
         features::Feature,
         ids::{NodeId, Seat, ShardId, TabletId},
-        protobuf::Encoding,
         sqlstate::SqlState,
     },
     cluster::detector::Detector,
@@ -136,11 +134,6 @@ pub trait Link {
     /// Whether all nodes support a feature.
     fn is_enabled(&self, _feature: Feature) -> bool {
         false
-    }
-
-    /// How messages and snapshots are to be sent.
-    fn encoding(&self) -> Encoding {
-        Encoding::protobuf_if(self.is_enabled(Feature::ProtobufCalls))
     }
 
     /// Where the replicas of a tablet are, as far as that is known.

@@ -4,11 +4,10 @@
 //! These follow, each in order. The last part has no bytes and [`END`] for its file: what has arrived becomes a tree.
 //! The other answers name no tables.
 
-use super::legacy;
 use crate::{
     base::{
         ids::{NodeId, TabletId},
-        protobuf::{self, Encoding, Fields, Wire},
+        protobuf::{self, Fields, Wire},
         sqlstate::SqlState,
         varint,
     },
@@ -44,31 +43,25 @@ pub struct Part {
 
 impl Part {
     /// To bytes.
-    pub fn encode(&self, encoding: Encoding) -> Bytes {
-        let (mut out, checksum) = (Vec::with_capacity(HEAD_BYTES + self.bytes.len()), check(&self.bytes));
-        match encoding {
-            Encoding::Legacy => legacy::put_part(self, checksum, &mut out),
-            Encoding::Protobuf => {
-                let [tablet, node, incarnation] = [self.tablet.0, self.to.node.0, self.to.incarnation].map(u64::from);
-                out.extend_from_slice(protobuf::MAGIC);
-                protobuf::put_varints(
-                    &[0, tablet, node, incarnation, self.handle, self.file, self.length, self.offset],
-                    &mut out,
-                );
-                protobuf::put_fixed64(CHECKSUM, checksum, &mut out);
-                protobuf::put_bytes(DATA, &self.bytes, &mut out);
-            }
-        }
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(HEAD_BYTES + self.bytes.len());
+        let [tablet, node, incarnation] = [self.tablet.0, self.to.node.0, self.to.incarnation].map(u64::from);
+        out.extend_from_slice(protobuf::MAGIC);
+        protobuf::put_varints(
+            &[0, tablet, node, incarnation, self.handle, self.file, self.length, self.offset],
+            &mut out,
+        );
+        protobuf::put_fixed64(CHECKSUM, check(&self.bytes), &mut out);
+        protobuf::put_bytes(DATA, &self.bytes, &mut out);
         out.into()
     }
 
     /// From bytes that came from another node.
     pub fn decode(bytes: Bytes) -> Result<Part> {
-        let read = match Encoding::of(&bytes) {
-            Encoding::Legacy => legacy::read_part(bytes),
-            Encoding::Protobuf => read_part(&bytes),
-        };
-        let (part, checksum) = read.ok_or_else(|| refused("is malformed"))?;
+        if !bytes.starts_with(protobuf::MAGIC) {
+            return Err(refused("has the encoding of an older release"));
+        }
+        let (part, checksum) = read_part(&bytes).ok_or_else(|| refused("is malformed"))?;
         if check(&part.bytes) != checksum {
             return Err(refused("was damaged on its way"));
         }
@@ -91,10 +84,7 @@ fn read_part(message: &Bytes) -> Option<(Part, u64)> {
 }
 
 /// The answer to a part.
-pub fn encode_missing(encoding: Encoding, missing: &[u64]) -> Bytes {
-    if encoding == Encoding::Legacy {
-        return legacy::encode_missing(missing);
-    }
+pub fn encode_missing(missing: &[u64]) -> Bytes {
     let mut out = protobuf::MAGIC.to_vec();
     missing.iter().for_each(|file| protobuf::put_varint(MISSING_FILES, *file, &mut out));
     out.into()
@@ -102,15 +92,12 @@ pub fn encode_missing(encoding: Encoding, missing: &[u64]) -> Bytes {
 
 /// The way back.
 pub fn decode_missing(bytes: &[u8]) -> Result<Vec<u64>> {
-    if Encoding::of(bytes) == Encoding::Legacy {
-        return Ok(legacy::decode_missing(bytes));
-    }
     read_missing(bytes).ok_or_else(|| refused("got a malformed answer"))
 }
 
 fn read_missing(reply: &[u8]) -> Option<Vec<u64>> {
     let mut files: Vec<u64> = Vec::new();
-    for field in Fields(reply) {
+    for field in Fields(reply.strip_prefix(protobuf::MAGIC)?) {
         match field? {
             (MISSING_FILES, Wire::Varint(file)) => files.push(file),
             (MISSING_FILES, Wire::Bytes(packed)) => {
@@ -143,22 +130,24 @@ mod tests {
         let to = ReplicaId { node: NodeId(3), incarnation: 9 };
         let part = Part { tablet: TabletId(70_000), to, handle: 5, file: 8, length: 17, offset: 10, bytes };
         assert!(part.is_last());
-        for encoding in Encoding::ALL {
-            let encoded = part.encode(encoding);
-            assert_eq!(Part::decode(encoded.clone()).unwrap(), part);
-            for end in 0..encoded.len() {
-                assert!(Part::decode(encoded.slice(..end)).is_err(), "cut at {end}");
-            }
-            let mut damaged = encoded.to_vec();
-            damaged[encoded.len() - 2] ^= 1;
-            assert!(Part::decode(damaged.into()).is_err());
-            assert_eq!(decode_missing(&encode_missing(encoding, &[1, u64::MAX])).unwrap(), [1, u64::MAX]);
+        let encoded = part.encode();
+        assert_eq!(Part::decode(encoded.clone()).unwrap(), part);
+        for end in 0..encoded.len() {
+            assert!(Part::decode(encoded.slice(..end)).is_err(), "cut at {end}");
         }
+        let mut damaged = encoded.to_vec();
+        damaged[encoded.len() - 2] ^= 1;
+        assert!(Part::decode(damaged.into()).is_err());
+        assert_eq!(decode_missing(&encode_missing(&[1, u64::MAX])).unwrap(), [1, u64::MAX]);
+        assert!(
+            Part::decode(encoded.slice(protobuf::MAGIC.len()..)).is_err() && decode_missing(&[]).is_err(),
+            "no magic"
+        );
         let declared = |name: &str, bytes: Bytes| crate::declared::Declared::new("raft", name).read(&bytes).0;
         let head = "tablet=70000 to_node=3 to_incarnation=9 handle=5 file=8 length=17 offset=10";
         let expected = format!("{head} checksum={} data=a piece", check(&part.bytes));
-        assert_eq!(declared("SnapshotPart", part.encode(Encoding::Protobuf)), expected);
-        assert_eq!(declared("SnapshotReply", encode_missing(Encoding::Protobuf, &[4, 7])), "missing_files=4,7");
+        assert_eq!(declared("SnapshotPart", part.encode()), expected);
+        assert_eq!(declared("SnapshotReply", encode_missing(&[4, 7])), "missing_files=4,7");
         assert_eq!(decode_missing(b"\x0Dddb1\x12\x02\x04\x07").unwrap(), [4, 7], "a packed list");
     }
 }

@@ -8,7 +8,7 @@ use super::{Kind, Replica, Replicas, hearsay::Preface};
 use crate::{
     base::{
         ids::{NodeId, ShardId, TabletId},
-        protobuf::Encoding,
+        protobuf::MAGIC,
     },
     replication::raft::{self, Body, Coalescer, Entry, Message},
 };
@@ -57,31 +57,19 @@ impl Replicas {
             Body::Append { entries, .. } => (Kind::Entries, entries.iter().map(Entry::size).sum()),
             _ => (Kind::Signal, 0),
         };
-        let encoding = self.encoding();
-        message.encode(encoding, self.room(parcels, encoding, (message.to.node, core, kind), size));
-    }
-
-    fn encoding(&self) -> Encoding {
-        self.0.link.borrow().as_ref().map_or(Encoding::Protobuf, |link| link.encoding())
+        message.encode(self.room(parcels, (message.to.node, core, kind), size));
     }
 
     /// The parcel into which about so many more bytes go.
-    fn room<'p>(
-        &self,
-        parcels: &'p mut BTreeMap<Address, Parcel>,
-        encoding: Encoding,
-        to: Address,
-        bytes: usize,
-    ) -> &'p mut Vec<u8> {
+    fn room<'p>(&self, parcels: &'p mut BTreeMap<Address, Parcel>, to: Address, bytes: usize) -> &'p mut Vec<u8> {
         let parcel = parcels.entry(to).or_default();
-        // The cluster may have enabled protobuf since the parcel was begun.
-        if parcel.bytes.len() + bytes > PARCEL_BYTES_MAX || Encoding::of(&parcel.bytes) != encoding {
+        if parcel.bytes.len() + bytes > PARCEL_BYTES_MAX {
             self.send_parcel(to, parcel);
         }
         if parcel.bytes.is_empty() {
             let usual = parcel.sent_bytes.next_power_of_two().clamp(PARCEL_BYTES_MIN, PARCEL_BYTES_MAX);
             parcel.bytes.reserve(usual.max(bytes + PARCEL_BYTES_MIN));
-            parcel.bytes.extend_from_slice(Preface::empty_parcel(encoding));
+            parcel.bytes.extend_from_slice(MAGIC);
         }
         &mut parcel.bytes
     }
@@ -89,11 +77,8 @@ impl Replicas {
     /// Sends all that was posted.
     pub(super) fn send_parcels(&self) {
         let Post { beats, parcels } = &mut *self.0.post.borrow_mut();
-        let encoding = self.encoding();
         for (core, beats) in beats {
-            beats.flush(encoding, |node, bytes| {
-                self.room(parcels, encoding, (node, *core, Kind::Signal), bytes.len()).extend(bytes)
-            });
+            beats.flush(|node, bytes| self.room(parcels, (node, *core, Kind::Signal), bytes.len()).extend(bytes));
         }
         parcels.iter_mut().for_each(|(to, parcel)| self.send_parcel(*to, parcel));
     }
@@ -110,13 +95,17 @@ impl Replicas {
     }
 
     /// Takes a parcel of another node.
-    pub fn receive(&self, mut parcel: Bytes) {
-        let encoding = Encoding::of(&parcel);
-        let Some(preface) = Preface::take(&mut parcel) else {
+    pub fn receive(&self, parcel: Bytes) {
+        if !parcel.starts_with(MAGIC) {
+            return tracing::warn!(
+                "a message between replicas was dropped: its sender runs an older release, and must be upgraded"
+            );
+        }
+        let Some(preface) = Preface::of(&parcel) else {
             return tracing::warn!("a message between replicas was dropped: it does not say whose it is");
         };
         self.hear(preface);
-        match raft::decode(encoding, parcel) {
+        match raft::decode(&parcel) {
             Ok(messages) if messages.is_empty() => {
                 self.note_paused(preface.node, preface.is_paused);
                 self.0.detector.borrow_mut().hear(preface.node, self.0.common.env.now());

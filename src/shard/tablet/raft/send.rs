@@ -202,6 +202,6 @@ impl Transfer<'_> {
         let (tablet, to) = (self.replica.tablet, self.to);
         let part = Part { tablet, to, handle: self.handle, file, length, offset, bytes };
         let core = link.core_of(to, tablet).ok_or_else(over)?;
-        link.ask(to.node, core, part.encode(link.encoding())).await
+        link.ask(to.node, core, part.encode()).await
     }
 }

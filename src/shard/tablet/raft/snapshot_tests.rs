@@ -250,8 +250,7 @@ fn forget_transactions(request: bytes::Bytes) -> bytes::Bytes {
             edit.attachment = Some(Vec::new());
             let mut bytes = Vec::new();
             edit.encode(&mut bytes);
-            Part { length: bytes.len() as u64, bytes: bytes.into(), ..part }
-                .encode(crate::base::protobuf::Encoding::of(&request))
+            Part { length: bytes.len() as u64, bytes: bytes.into(), ..part }.encode()
         }
         _ => request,
     }

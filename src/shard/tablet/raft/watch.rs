@@ -40,7 +40,7 @@ impl Replicas {
                 self.0.detector.borrow_mut().keep(&others.iter().map(|(node, _)| *node).collect());
             }
             signs += 1;
-            let sign = self.preface().sign_of_life(link.encoding());
+            let sign = self.preface().sign_of_life();
             for (node, core) in &others {
                 link.send(*node, *core, Kind::Signal, sign.clone());
             }
@@ -67,7 +67,7 @@ impl Replicas {
         self.note_paused(self.0.options.node, is_paused);
         let Some(link) = self.0.link.borrow().clone() else { return };
         for (node, core) in self.cores_of_others(&*link, self.all()).await {
-            link.send(node, core, Kind::Signal, self.preface().sign_of_life(link.encoding()));
+            link.send(node, core, Kind::Signal, self.preface().sign_of_life());
         }
     }
 

@@ -5,7 +5,7 @@ use super::super::{
     Body, Entry, EntryId, GroupId, HardState, Index, Membership, Message, Payload, ReplicaId, Snapshot,
 };
 use super::super::{Term, Write, WriteNumber, decode};
-use crate::base::{golden::hexadecimal, ids::NodeId, limits, protobuf::Encoding};
+use crate::base::{golden::hexadecimal, ids::NodeId, limits};
 use crate::declared::Declared;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -113,20 +113,20 @@ fn damage(random: &mut Random, bytes: &[u8], read: impl Fn(Bytes)) {
     }
 }
 
-fn encoded(encoding: Encoding, message: &Message) -> Bytes {
+fn encoded(message: &Message) -> Bytes {
     let mut bytes = Vec::new();
-    message.encode(encoding, &mut bytes);
+    message.encode(&mut bytes);
     bytes.into()
 }
 
 #[test]
 fn messages_come_back() {
     let mut random = Random::new(1);
-    for encoding in Encoding::ALL.repeat(2000) {
+    for _ in 0..4000 {
         let message = message(&mut random);
-        let bytes = encoded(encoding, &message);
-        assert_eq!(decode(encoding, bytes.repeat(2).into()).unwrap(), [message.clone(), message]);
-        assert!(decode(encoding, bytes.slice(..bytes.len() - 1)).is_err());
+        let bytes = encoded(&message);
+        assert_eq!(decode(&bytes.repeat(2).into()).unwrap(), [message.clone(), message]);
+        assert!(decode(&bytes.slice(..bytes.len() - 1)).is_err());
         damage(&mut random, &bytes, |bytes| crate::replication::raft::round_trip::check(&bytes));
     }
 }
@@ -136,8 +136,8 @@ fn messages_pass_through_another_protobuf_implementation() {
     let (mut random, parcel) = (Random::new(4), Declared::new("raft", "Parcel"));
     for _ in 0..500 {
         let message = message(&mut random);
-        let (_, again) = parcel.read(&encoded(Encoding::Protobuf, &message));
-        assert_eq!(decode(Encoding::Protobuf, again.into()).unwrap(), [message]);
+        let (_, again) = parcel.read(&encoded(&message));
+        assert_eq!(decode(&again.into()).unwrap(), [message]);
     }
 }
 
@@ -188,36 +188,26 @@ fn each_value_has_the_field_that_the_proto_file_names() {
         (Body::TimeoutNow, "timeout_now=()"),
     ] {
         let head = "group=1 from_node=2 from_incarnation=3 to_node=4 to_incarnation=5 term=6";
-        assert_eq!(
-            parcel.read(&encoded(Encoding::Protobuf, &with_body(body))).0,
-            format!("messages=({head} {expected})")
-        );
+        assert_eq!(parcel.read(&encoded(&with_body(body))).0, format!("messages=({head} {expected})"));
     }
 }
 
 #[test]
 fn an_append_keeps_its_bytes_and_its_command_is_not_copied() {
     let message = with_body(append(vec![Payload::Command("row".into())]));
-    for (encoding, expected) in [
-        (Encoding::Legacy, "0105010203040506010203040101030103726f77"),
-        (Encoding::Protobuf, "12210801100218032004280530063a1308011002180320042a09080110031a03726f77"),
-    ] {
-        let bytes = encoded(encoding, &message);
-        assert_eq!(hexadecimal(&bytes), expected);
-        let Body::Append { entries, .. } = decode(encoding, bytes.clone()).unwrap().remove(0).body else {
-            panic!("no append")
-        };
-        assert!(matches!(&entries[0].payload, Payload::Command(row) if bytes.as_ptr_range().contains(&row.as_ptr())));
-    }
+    let bytes = encoded(&message);
+    assert_eq!(hexadecimal(&bytes), "12210801100218032004280530063a1308011002180320042a09080110031a03726f77");
+    let Body::Append { entries, .. } = decode(&bytes).unwrap().remove(0).body else { panic!("no append") };
+    assert!(matches!(&entries[0].payload, Payload::Command(row) if bytes.as_ptr_range().contains(&row.as_ptr())));
 }
 
 #[test]
 fn entries_and_messages_are_bounded() {
-    let is_read = |bytes: Bytes| decode(Encoding::Protobuf, bytes).is_ok();
+    let is_read = |bytes: Bytes| decode(&bytes).is_ok();
     for excess in [0, 1] {
         let long = with_body(append(vec![Payload::Noop; limits::RAFT_APPEND_ENTRIES_MAX + excess]));
-        assert_eq!(is_read(encoded(Encoding::Protobuf, &long)), excess == 0);
-        let short = encoded(Encoding::Protobuf, &with_body(Body::Awake));
+        assert_eq!(is_read(encoded(&long)), excess == 0);
+        let short = encoded(&with_body(Body::Awake));
         assert_eq!(is_read(short.repeat(limits::RAFT_HEARTBEATS_PER_FRAME_MAX + excess).into()), excess == 0);
     }
 }
@@ -229,7 +219,7 @@ fn a_command_takes_no_more_bytes_than_it_counts_for() {
     let [one, two] = [1, 2].map(|count| {
         let entries = vec![entry.clone(); count];
         let body = Body::Append { previous: entry.id, commit: Index(1), everywhere: Index(1), entries };
-        encoded(Encoding::Protobuf, &with_body(body)).len()
+        encoded(&with_body(body)).len()
     });
     assert!(two - one <= entry.size());
 }
@@ -253,27 +243,20 @@ fn records_come_back() {
 #[test]
 fn arbitrary_bytes_are_refused_or_read() {
     let mut random = Random::new(3);
-    let mut read = 0;
     for _ in 0..20_000 {
         let mut bytes: Vec<u8> = (0..random.below(60)).map(|_| (random.next() >> random.below(64)) as u8).collect();
-        if let [version, kind, ..] = &mut bytes[..] {
-            *version = 1;
-            *kind = [1 + random.below(15) as u8, 64, 65][random.below(3) as usize];
+        let length = bytes.len() as u8;
+        if let [first, second, ..] = &mut bytes[..] {
+            // The beginning of a record, or of a message that fills the rest.
+            [*first, *second] = [[1, 65], [0x12, length - 2]][random.below(2) as usize];
         }
-        let bytes = Bytes::from(bytes);
-        // What can be read is written and read again as the same.
-        for message in decode(Encoding::Legacy, bytes.clone()).into_iter().flatten() {
-            assert_eq!(decode(Encoding::Legacy, encoded(Encoding::Legacy, &message)).unwrap(), [message]);
-            read += 1;
-        }
-        drop(Write::decode(bytes));
+        crate::replication::raft::round_trip::check(&bytes);
     }
-    assert!(read > 20, "{read}");
 }
 
 #[test]
 fn later_versions_say_so() {
-    let error = decode(Encoding::Legacy, Bytes::from_static(&[2, 9, 9])).unwrap_err();
+    let error = Write::decode(Bytes::from_static(&[2, 9, 9])).unwrap_err();
     assert!(format!("{error:?}").contains("version 2"), "{error:?}");
 }
 

@@ -7,7 +7,7 @@ use super::super::random::Random;
 use super::super::{Body, Change, Membership, Options, ReplicaId, RoleName};
 use super::checks::Checks;
 use super::node::{Node, State};
-use crate::{base::protobuf::Encoding, replication::raft::decode};
+use crate::replication::raft::decode;
 use std::sync::Arc;
 
 /// What a run does.
@@ -152,7 +152,7 @@ impl Simulation {
         node.work(&mut self.checks)?;
         for message in std::mem::take(&mut node.outbox) {
             let mut bytes = Vec::new();
-            message.encode(Encoding::Protobuf, &mut bytes);
+            message.encode(&mut bytes);
             let to = message.to.node.0 as usize - 1;
             self.network.push((at, to, bytes));
         }
@@ -210,7 +210,7 @@ impl Simulation {
         if chance >= self.plan.lost && chance < self.plan.lost + self.plan.repeated && !lost {
             self.network.push((from, to, bytes.clone()));
         }
-        let message = decode(Encoding::Protobuf, bytes.into()).map_err(|error| format!("{error:?}"))?.remove(0);
+        let message = decode(&bytes.into()).map_err(|error| format!("{error:?}"))?.remove(0);
         // The bytes of a snapshot go along with it; whoever sends them sees whether they arrive.
         if let Body::Install(_) = message.body {
             let (sender, receiver) = (&mut self.nodes[from], message.to);

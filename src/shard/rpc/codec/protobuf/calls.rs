@@ -29,7 +29,7 @@ pub(in crate::rpc) trait Choices: Sized {
 }
 
 /// Declares the message of each call in a family's table, and implements [`Choices`] for its two enums.
-macro_rules! protobuf_calls {
+macro_rules! encode_calls {
     (@choices $family:ident: $($number:literal $name:ident)*) => {
         const _: () = {
             #[cfg(test)]
@@ -78,12 +78,12 @@ macro_rules! protobuf_calls {
             )?
             $crate::rpc::codec::protobuf::message!($name; $($(Order::$field as u32 + 1 => $field),*)?);
         };)*
-        $crate::rpc::codec::protobuf::calls::protobuf_calls!(@choices $request: $($number $name)*);
-        $crate::rpc::codec::protobuf::calls::protobuf_calls!(@choices $replies: $($number $name)*);
+        $crate::rpc::codec::encode_calls!(@choices $request: $($number $name)*);
+        $crate::rpc::codec::encode_calls!(@choices $replies: $($number $name)*);
     };
 }
 
-pub(in crate::rpc) use protobuf_calls;
+pub(in crate::rpc) use encode_calls;
 
 macro_rules! any_family {
     ($name:ident, $what:literal, $samples:ident: $($variant:ident($family:ident))*) => {

@@ -1,4 +1,4 @@
-//! The Rust types, `proto/tablet.proto` and the legacy encoding agree.
+//! The Rust types and `proto/tablet.proto` agree.
 
 use super::{
     calls::{every_request, every_response},
@@ -11,7 +11,7 @@ use crate::{
         golden::hexadecimal,
         ids::{NodeId, Seat, ShardId, TabletId, TransactionId},
         limits,
-        protobuf::{Encoding, MAGIC, put_bytes},
+        protobuf::{MAGIC, put_bytes},
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -67,21 +67,23 @@ fn the_manual_lists_every_embedded_encoding() {
     }
 }
 
-fn encoded<T: Message>(encoding: Encoding, message: &T) -> Vec<u8> {
+fn encoded<T: Message>(message: &T) -> Vec<u8> {
     let mut bytes = Vec::new();
-    codec::encode_as(encoding, message, None, &mut bytes).unwrap();
+    codec::encode(message, None, &mut bytes).unwrap();
     bytes
 }
 
-/// Sends a message through the legacy encoding, through protobuf, and through another implementation of protobuf.
+/// Sends a message through this and through another implementation of protobuf.
 fn check_round_trips<T: Message>(name: &str, message: &T, envelope: &Declared, catalog: &Arc<Catalog>) {
     let decode =
         |bytes: &[u8]| codec::decode::<T>(bytes, Some(catalog)).unwrap_or_else(|error| panic!("{name}: {error:?}"));
-    let sent = decode(&encoded(Encoding::Legacy, message));
-    let (expected, bytes) = (encoded(Encoding::Legacy, &sent), encoded(Encoding::Protobuf, &sent));
-    let (text, again) = envelope.read(&bytes);
-    for bytes in [bytes, again] {
-        let arrived = encoded(Encoding::Legacy, &decode(&bytes));
+    let first = encoded(message);
+    // The original may differ in which parts are marked as shared, since its maker holds some of them too.
+    let expected = encoded(&decode(&first));
+    assert_eq!(expected.len(), first.len(), "{name}");
+    let (text, again) = envelope.read(&expected);
+    for bytes in [&expected, &again] {
+        let arrived = encoded(&decode(bytes));
         assert_eq!(arrived.len(), expected.len(), "{name}: {text}");
         // The context of each plan gets a new seed whenever it is sent.
         let differing = arrived.iter().zip(&expected).filter(|(one, other)| one != other).count();
@@ -90,7 +92,7 @@ fn check_round_trips<T: Message>(name: &str, message: &T, envelope: &Declared, c
 }
 
 #[test]
-fn every_call_and_reply_comes_back_in_both_encodings() {
+fn every_call_and_reply_comes_back() {
     let (envelope, catalog) = (Declared::new("tablet", "Envelope"), Arc::new(Catalog::bootstrap(2)));
     for seed in 0..12 {
         let random = &mut Generator::new(seed);
@@ -114,57 +116,33 @@ fn every_call_and_reply_comes_back_in_both_encodings() {
 }
 
 #[test]
-fn startup_times_arrive_only_in_protobuf() {
+fn startup_times_arrive() {
     let mut sent = testing::summary();
     sent.measured.operators[0].first_row_nanos = 3;
     sent.measured.sources[1].operators[2].first_row_nanos = 4;
-    let arrived = |encoding| {
-        let bytes = encoded::<Result<Box<Summary>>>(encoding, &Ok(Box::new(sent.clone())));
-        codec::decode::<Result<Box<Summary>>>(&bytes, None).unwrap().unwrap().measured
-    };
-    assert_eq!(arrived(Encoding::Protobuf), sent.measured);
-    assert_eq!(arrived(Encoding::Legacy), testing::summary().measured);
+    let bytes = encoded::<Result<Box<Summary>>>(&Ok(Box::new(sent.clone())));
+    assert_eq!(codec::decode::<Result<Box<Summary>>>(&bytes, None).unwrap().unwrap().measured, sent.measured);
 }
 
 #[test]
 fn a_read_and_its_reply_keep_their_bytes() {
     let request = Request::of(calls::Get { view: ReadView::at(Timestamp(9)), key: b"k".to_vec() });
     let reply: Result<Response> = Ok(Response::Tablet(TabletReply::Get(Lookup::Committed(Some(b"v".to_vec())))));
-    for (encoding, sent, answered) in [
-        (Encoding::Legacy, "070000000401010900000000000000000000016b", "0403000101010176"),
-        (
-            Encoding::Protobuf,
-            "0d64646231100722120a100a0b090900000000000000280112016b",
-            "0d6464623132090a070a050a030a0176",
-        ),
-    ] {
-        assert_eq!(
-            hexadecimal(
-                &codec::encode_request(encoding, TabletId(7), &request, None, codec::CatalogForm::Version).unwrap()
-            ),
-            sent
-        );
-        assert_eq!(hexadecimal(&encoded(encoding, &reply)), answered);
-    }
+    let sent = codec::encode_request(TabletId(7), &request, None, codec::CatalogForm::Version).unwrap();
+    assert_eq!(hexadecimal(&sent), "0d64646231100722120a100a0b090900000000000000280112016b");
+    assert_eq!(hexadecimal(&encoded(&reply)), "0d6464623132090a070a050a030a0176");
 }
 
 #[test]
-fn a_request_keeps_its_address_and_encoding_when_it_is_forwarded() {
+fn a_request_keeps_its_address_when_it_is_forwarded() {
     let (tablet, request) = (TabletId(70_000), Request::of(calls::Flush));
-    for encoding in Encoding::ALL {
-        let direct = codec::encode_request(encoding, tablet, &request, None, codec::CatalogForm::Version).unwrap();
-        for (bytes, is_forwarded) in [(codec::forwarded(&direct), true), (direct, false)] {
-            let (address, rest) = codec::split_address(&bytes).unwrap();
-            assert_eq!((Encoding::of(&bytes), address), (encoding, Address { tablet, is_forwarded }));
-            assert!(codec::decode::<Request>(rest, None).is_ok());
-            if is_forwarded && encoding == Encoding::Protobuf {
-                assert_eq!(
-                    Declared::new("tablet", "Envelope").read(&bytes).0,
-                    "tablet=70000 forward=true request=(flush=())"
-                );
-            }
-        }
+    let direct = codec::encode_request(tablet, &request, None, codec::CatalogForm::Version).unwrap();
+    let forwarded = codec::forwarded(&direct);
+    for (bytes, is_forwarded) in [(&forwarded, true), (&direct, false)] {
+        assert_eq!(codec::address(bytes).unwrap(), Address { tablet, is_forwarded });
+        assert!(codec::decode::<Request>(bytes, None).is_ok());
     }
+    assert_eq!(Declared::new("tablet", "Envelope").read(&forwarded).0, "tablet=70000 forward=true request=(flush=())");
 }
 
 #[test]
@@ -196,9 +174,9 @@ fn unknown_fields_are_skipped_and_unknown_or_malformed_calls_are_refused() {
 fn lists_take_no_more_bytes_than_the_limits_assume() {
     let wait = WaitsFor { serial: u64::MAX, waiter: TransactionId(u64::MAX), holder: TransactionId(u64::MAX) };
     let waits: Result<Response> = Ok(Response::Core(CoreReply::GetWaits(vec![wait; 100])));
-    assert!(encoded(Encoding::Protobuf, &waits).len() <= 100 * 32);
+    assert!(encoded(&waits).len() <= 100 * 32);
     let write = Write { key: vec![1; limits::KEY_BYTES_MAX], kind: WriteKind::Put(vec![2; 20_000]) };
     let call = calls::CommitOne { snapshot: Timestamp::MAX, writes: vec![write; 10], tables: Default::default() };
     let in_memory = 10 * (size_of::<Write>() + limits::KEY_BYTES_MAX + 20_000);
-    assert!(encoded(Encoding::Protobuf, &Request::of(call)).len() <= in_memory);
+    assert!(encoded(&Request::of(call)).len() <= in_memory);
 }

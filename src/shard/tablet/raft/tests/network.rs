@@ -1,7 +1,6 @@
 //! What carries messages and snapshots between the replicas of these tests, and loses, repeats and holds up some.
 
 use super::*;
-use crate::base::protobuf::Encoding;
 
 /// The way between nodes.
 #[derive(Clone)]
@@ -35,11 +34,6 @@ impl Link for Wire {
 
     fn transfer_bytes_per_second_max(&self) -> Option<u64> {
         self.network.0.rate.get()
-    }
-
-    /// The nodes differ, as they do just after the feature was enabled.
-    fn encoding(&self) -> Encoding {
-        Encoding::protobuf_if(self.from != NodeId(2))
     }
 
     fn core_of(&self, _replica: ReplicaId, _tablet: TabletId) -> Option<ShardId> {

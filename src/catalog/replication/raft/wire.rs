@@ -1,4 +1,6 @@
 //! The messages of a `Parcel` in `proto/raft.proto`. Each message there has its integers first, numbered from 1.
+//!
+//! Commands are not copied when they are decoded: they keep the memory that they arrived in.
 
 use crate::{
     base::{
@@ -17,6 +19,9 @@ use std::sync::Arc;
 
 /// A full frame of heartbeats is the parcel with the most messages.
 const MESSAGES_MAX: usize = RAFT_HEARTBEATS_PER_FRAME_MAX;
+
+/// As many as a core has groups that are busy, as a rule.
+const USUAL_MESSAGES: usize = 8;
 
 const PARCEL_MESSAGES: u32 = 2;
 const APPEND_ENTRIES: u32 = 5;
@@ -44,15 +49,23 @@ const COMMAND: u32 = 3;
 const MEMBERSHIP: u32 = 4;
 const NOOP: u32 = 5;
 
-pub(super) fn encode(message: &Message, out: &mut Vec<u8>) {
-    let Message { group, from, to, term, body } = message;
-    let start = begin(PARCEL_MESSAGES, out);
-    put_varints(
-        &[group.0, from.node.0.into(), from.incarnation.into(), to.node.0.into(), to.incarnation.into(), term.0],
-        out,
-    );
-    put_body(body, out);
-    end(start, out);
+impl Message {
+    /// Appends the message to a parcel.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let Message { group, from, to, term, body } = self;
+        let start = begin(PARCEL_MESSAGES, out);
+        put_varints(
+            &[group.0, from.node.0.into(), from.incarnation.into(), to.node.0.into(), to.incarnation.into(), term.0],
+            out,
+        );
+        put_body(body, out);
+        end(start, out);
+    }
+
+    /// Whether many of its kind travel in one frame.
+    pub(super) fn is_beat(&self) -> bool {
+        matches!(self.body, Body::Heartbeat { .. } | Body::HeartbeatAnswer { .. } | Body::Sleep { .. })
+    }
 }
 
 fn put_body(body: &Body, out: &mut Vec<u8>) {
@@ -110,8 +123,9 @@ fn put_membership(number: u32, membership: &Membership, out: &mut Vec<u8>) {
     end(start, out);
 }
 
-pub(super) fn decode(parcel: &Bytes) -> Result<Vec<Message>> {
-    let mut messages = Vec::with_capacity(super::USUAL_MESSAGES);
+/// Reads the messages of a parcel.
+pub fn decode(parcel: &Bytes) -> Result<Vec<Message>> {
+    let mut messages = Vec::with_capacity(USUAL_MESSAGES);
     read_integers::<0>(parcel, |number, bytes| match number {
         PARCEL_MESSAGES => push_within(MESSAGES_MAX, &mut messages, read_message(bytes, parcel)?),
         _ => Some(()),
