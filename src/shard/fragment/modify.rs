@@ -17,7 +17,7 @@ use crate::{
         modify::{Layout, unique_positions},
         plan::{Scan, recheck::RECHECKED_ROWS_MIN},
     },
-    txn::{ReadView, WriteLock, Writer, skipping::write_unchanged, stale_snapshot},
+    txn::{Expected, ReadView, WriteLock, Writer, skipping::write_unchanged, stale_snapshot},
 };
 use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::Poll};
 
@@ -288,7 +288,7 @@ impl Modifier {
                 writes,
                 tables: self.modify.tables.clone(),
                 lock_timeout: self.modify.patience,
-                expected: self.tablet.fragments.router().expecting(has_written),
+                expected: if has_written { Expected::Open } else { Expected::Nothing },
             };
             calls.push(Box::pin(self.tablet.fragments.router().call(owner, request)));
         }

@@ -44,7 +44,7 @@ pub enum BatchAction {
     Read(Vec<u8>),
     ReadLatest(Vec<u8>),
     /// Changes the rows whose user keys begin with the step's key. If it is the only step of its call, its error fails the call, and
-    /// the caller rolls the statement back. Needs the feature `prefix_changes`.
+    /// the caller rolls the statement back.
     ChangePrefix(RowStep),
 }
 

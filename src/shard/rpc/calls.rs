@@ -102,7 +102,7 @@ family! {
         from: Timestamp,
         to: Timestamp,
     } -> bool, repeatable;
-    /// [`ValidateCommit`] that compares only the first rows of a scan under a LIMIT. Needs the feature `integrity_checks`.
+    /// [`ValidateCommit`] that compares only the first rows of a scan under a LIMIT.
     197 ValidateFirstRows { transaction: TransactionId, reads: Vec<Reread>, from: Timestamp, to: Timestamp } -> bool, repeatable;
     /// Updates or deletes the row with this user key, and registers the transaction with the tablet. Replies with the summary and
     /// the row of RETURNING. Only older builds send this call and the next.
@@ -115,8 +115,7 @@ family! {
         follower: Option<FollowerTerm>,
         is_latest: bool,
     } -> (Box<Summary>, Option<Batch>), once;
-    /// Locks a row and runs a write program on it, and registers the transaction with the tablet. This call and the next need the
-    /// feature `row_programs`.
+    /// Locks a row and runs a write program on it, and registers the transaction with the tablet.
     84 ChangeByProgram { step: RowStep, writer: Box<RowWriter>, wants_row: bool } -> StepOutcome, once;
     /// Runs a write program on the latest version of a row, and commits later than the caller's `clock`. Replies with the tablet's
     /// clock too. `None` if nothing was done, because the change needs a transaction or a newer `catalog` version.
@@ -127,10 +126,10 @@ family! {
         lock_timeout: Option<Duration>,
     } -> Option<(Applied, Timestamp)>, once;
     /// Runs statements on the tablets that the core leads, of which the first is addressed. Each tablet stops at the first that
-    /// fails, changes no row or would wait for a lock. Needs the feature `row_programs`.
+    /// fails, changes no row or would wait for a lock.
     86 ChangeBatch { parts: Vec<BatchPart> } -> Vec<PartOutcome>, once;
     /// [`CommitByProgram`] for the first of the step's row and `others` that can be locked in `mode` at once, and has not changed since
-    /// the snapshot. [`Applied::Unchanged`] if there is none. Needs the feature `row_claims`.
+    /// the snapshot. [`Applied::Unchanged`] if there is none.
     87 ClaimRow {
         step: RowStep,
         others: Vec<Vec<u8>>,
@@ -155,7 +154,7 @@ family! {
         end: Option<Vec<u8>>,
         limit: u32,
     } -> Option<(Vec<Version>, bool)>, idempotent;
-    /// [`Probe`] of one range, without the rows of a global index. Needs the feature `row_programs`.
+    /// [`Probe`] of one range, without the rows of a global index.
     80 ReadRange {
         view: ReadView,
         storage: StorageId,
@@ -170,8 +169,7 @@ family! {
         must_be_latest: bool,
     } -> Option<Vec<u8>>, idempotent;
     /// The first entries of an index in some ranges, over all buckets of tablets that the same core leads (`rpc/probe.rs`). `None` if
-    /// that fails or proves long. A GIN index is read forward, and its entries of the empty token come first. Needs the feature
-    /// `range_probes`.
+    /// that fails or proves long. A GIN index is read forward, and its entries of the empty token come first.
     82 Probe {
         view: ReadView,
         storage: StorageId,
@@ -203,7 +201,7 @@ family! {
     /// because the leader first records the lock for its successors.
     22 DrainWriters { table: TableId, transaction: TransactionId } -> (), repeatable;
     /// [`LockTable`] for the addressed tablet, and then for those of `others` that the same core leads. Replies with the tablets
-    /// that have the lock. This call and the next three are sent to any tablet, and need the feature `object_locks`.
+    /// that have the lock. This call and the next three are sent to any tablet.
     100 FenceTablets {
         table: TableId,
         transaction: TransactionId,
@@ -229,7 +227,7 @@ family! {
     28 ChangeTopology { change: Change } -> Arc<Topology>, copied;
     /// The version of the stored catalog.
     39 GetCatalogVersion -> u64, repeatable;
-    /// What leads from this version to the stored catalog; `None` if that is no newer. Needs the feature `object_locks`.
+    /// What leads from this version to the stored catalog; `None` if that is no newer.
     131 FetchCatalogDelta { base: u64 } -> Option<Delta>, repeatable;
     /// [`InstallCatalogDelta`] for the core that leads a tablet. Sent to any tablet.
     132 InstallLeaderDelta { delta: Delta } -> u64, idempotent;
@@ -237,7 +235,7 @@ family! {
     /// Sent to any Raft tablet.
     212 CloseTimestamp { at: Timestamp } -> u64, repeatable;
     /// Closes `until` on those of `tablets` that the same core leads. Replies for those that know what was written after `since`. This
-    /// call and the next are sent to any Raft tablet, and need the feature `change_streams`.
+    /// call and the next are sent to any Raft tablet.
     89 FindWrittenStorages { tablets: Vec<TabletId>, since: Timestamp, until: Timestamp } -> Vec<WrittenStorages>, repeatable;
     /// Closes the end of the query, whose sources ascend, and reads a page of it. Of a very long version and its previous value, the
     /// reply has only one.
@@ -248,7 +246,7 @@ family! {
     /// [`AllocateEpoch`] from a core that has a follower of the system tablet, whose term may stand for the read barrier.
     213 AllocateEpochWith { follower: FollowerTerm } -> Epoch, repeatable;
     /// Draws up to `count` values of an ordered sequence, as this `catalog` version or a later one defines it. `None` leaves that to
-    /// the caller (`control/sequence_leader.rs`). A repetition only leaves a gap. Needs the feature `sequence_draws`.
+    /// the caller (`control/sequence_leader.rs`). A repetition only leaves a gap.
     216 DrawSequence { oid: u32, generation: u64, catalog: u64, count: u32, follower: Option<FollowerTerm> } -> Option<SequenceRun>, repeatable;
 }
 
@@ -290,14 +288,13 @@ family! {
     13 AwaitRecovery -> (), once;
     /// Makes a newer catalog the core's current one.
     16 InstallCatalog { catalog: Arc<Catalog> } -> (), idempotent;
-    /// Applies a delta if the node has its base. Replies with the version that all cores of the node then have. Needs the
-    /// feature `object_locks`.
+    /// Applies a delta if the node has its base. Replies with the version that all cores of the node then have.
     133 InstallCatalogDelta { delta: Delta } -> u64, idempotent;
     /// The core's statistics.
     19 GetStatus -> Box<Status>, idempotent;
     /// Cancels a session's statement or ends the session. Replies whether the session exists.
     20 CancelSession { session: u32, how: Stop } -> bool, once;
-    /// [`CancelSession`] with the long key of protocol 3.2. Needs the feature `integrity_checks`.
+    /// [`CancelSession`] with the long key of protocol 3.2.
     226 CancelWithKey { session: u32, key: Vec<u8> } -> bool, once;
     /// Delivers a part of a tablet snapshot.
     26 InstallSnapshotPart { part: Vec<u8> } -> Vec<u8>, once;
@@ -314,7 +311,7 @@ family! {
     /// Makes the core get an epoch for the caller, which shares its clock. Replies with the version of the catalog at the oracle,
     /// or `None` if the core has not joined its cluster yet.
     249 RelayEpoch -> Option<u64>, idempotent;
-    /// The node's clock, for an oracle with this version of the topology (`Sequencer::polled`). Needs the feature `clock_polls`.
+    /// The node's clock, for an oracle with this version of the topology (`Sequencer::polled`).
     217 PollClock { topology: u64 } -> Option<Timestamp>, idempotent;
     /// [`Ping`] that advances the node's clock, and also replies with it. Needs the feature `corrected_results`.
     218 ExchangeClocks { clock: Timestamp, topology: u64 } -> (Option<Arc<Topology>>, Timestamp), idempotent;
@@ -322,8 +319,7 @@ family! {
     219 RelaySeal { at: Timestamp } -> Vec<TabletId>, idempotent;
     /// Fails these lock waits with 40P01.
     42 AbortWaits { waits: Vec<WaitsFor> } -> (), once;
-    /// Tells each of `tablets` of the commit at the same position. It travels as a message without a reply, and needs the feature
-    /// `row_programs`.
+    /// Tells each of `tablets` of the commit at the same position. It travels as a message without a reply.
     104 AnnounceCommits { tablets: Vec<TabletId>, commits: Vec<(TransactionId, Timestamp)> } -> (), idempotent;
     /// Delivers the rows that a core has written, for the planner's estimates.
     43 AddRowCounts { counts: Proto<RowCounts> } -> (), once;
@@ -353,9 +349,9 @@ family! {
     154 ListSstables { limit: usize } -> Proto<SstableListing>, idempotent;
     /// The operations by key that the core has coordinated, by partition and as a sample of positions.
     155 GetLoad { filter: Proto<OpsFilter> } -> Proto<LoadReport>, idempotent;
-    /// The `auto` partitions that the core leads, and what it has served since the last call. Needs the feature `auto_partitioning`.
+    /// The `auto` partitions that the core leads, and what it has served since the last call.
     158 GetDemand -> Proto<DemandReport>, once;
-    /// Where to cut one of those partitions. Needs that feature too.
+    /// Where to cut one of those partitions.
     159 FindPieces { request: Proto<CutRequest> } -> Proto<Pieces>, idempotent;
     /// Has the first core keep an operation for a replica that is down. Replies when that is durable.
     190 StoreHint { hint: Proto<Hint> } -> (), idempotent;
@@ -363,13 +359,13 @@ family! {
     191 ReadHints { keys: Vec<Vec<u8>> } -> Vec<Option<Vec<u8>>>, idempotent;
     /// The hints that the first core has not delivered yet.
     192 GetHintCounts -> Proto<HintCounts>, idempotent;
-    /// Their number. If there are none, the first core takes no more for a while. Needs the feature `integrity_checks`.
+    /// Their number. If there are none, the first core takes no more for a while.
     193 CloseHints -> u64, idempotent;
     /// The keys that the core has used most.
     156 GetHotKeys { filter: Proto<OpsFilter> } -> Proto<HotKeys>, idempotent;
     /// Fences a replica of a leader-follower tablet for a vacant epoch, and reports its log.
     200 ReportLog { request: Proto<LogReportRequest> } -> Proto<LogReport>, idempotent;
-    /// The log of a replica whose tablet is lost. Needs the feature `tablet_recovery`.
+    /// The log of a replica whose tablet is lost.
     142 InspectSurvivor { request: Proto<SurvivorRequest> } -> Proto<SurvivorReport>, idempotent;
     /// The snapshot at which the core's follower of a tablet may be read, if it may.
     202 PinFollower { tablet: TabletId } -> Option<Timestamp>, idempotent;
@@ -397,19 +393,18 @@ family! {
     56 Notify { notifications: Vec<Notification> } -> (), once;
     /// The core's sessions, or its statistics of statements, tables and databases.
     57 GetActivity { request: Proto<ActivityRequest> } -> Proto<ActivityReport>, idempotent;
-    /// A step of the pause of a node's READ COMMITTED sessions. Needs the feature `auto_partitioning`.
+    /// A step of the pause of a node's READ COMMITTED sessions.
     246 PauseSessions { request: Proto<PauseRequest> } -> Proto<PauseReport>, idempotent;
     /// Makes the node drop its values of a sequence, if it has reserved them before this epoch.
     58 VoidSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> (), idempotent;
     /// [`VoidSequenceBlock`] that replies with the last value which the node has given out of the block, if it knows that.
     227 ReleaseSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> Option<i64>, idempotent;
     /// Takes up to `count` values of the node's block of a sequence, if this version of the counter has reserved it. Replies with the
-    /// last value that was given out before. Needs the feature `postgres_defaults`.
+    /// last value that was given out before.
     215 ShareSequenceBlock { oid: u32, generation: u64, version: u64, count: u32 } -> Option<i64>, once;
     /// Those of the storages of temporary tables that no session of the node has.
     59 FindUnusedStorages { storages: Vec<StorageId> } -> Vec<StorageId>, idempotent;
-    /// The timestamp of a snapshot that the core exports, which it then keeps open until the transaction has ended. Needs the feature
-    /// `change_streams`.
+    /// The timestamp of a snapshot that the core exports, which it then keeps open until the transaction has ended.
     91 ImportSnapshot { token: u64, database: DatabaseId, importer: Seat, transaction: TransactionId } -> Option<Timestamp>, idempotent;
     /// Forgets these operations.
     157 ResetOps { filter: Proto<OpsFilter> } -> (), idempotent;

@@ -7,7 +7,6 @@ use super::{Router, calls::BufferWrites};
 use crate::{
     base::{
         boxed::Boxed,
-        features::Feature,
         ids::{TabletId, TransactionId},
         time::Timestamp,
     },
@@ -34,8 +33,7 @@ impl<'a> DirectCall<'a> {
     pub fn buffer_writes(self, mut call: BufferWrites) -> Boxed<'a, Result<()>> {
         Box::pin(async move {
             let (router, tablet) = (self.router, &self.tablet);
-            let may_expect = router.is_enabled(Feature::IntegrityChecks);
-            router.registry().mark_write(call.transaction, &mut call.expected, tablet.id, may_expect);
+            router.registry().mark_write(call.transaction, &mut call.expected, tablet.id);
             let writer = tablet.admit_writes(&call).map_err(|failure| tablet.error(failure))?;
             let written = tablet.transactions.write(&writer, call.writes, &call.tables.uses).await;
             written.map(|()| router.note_open(call.transaction, tablet.id)).map_err(|failure| tablet.error(failure))

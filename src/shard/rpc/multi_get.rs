@@ -2,7 +2,6 @@
 
 use crate::{
     base::{
-        features::Feature,
         ids::{Seat, TabletId},
         join::join_all,
         position::Intervals,
@@ -19,16 +18,15 @@ type Parts = Vec<(TabletId, Intervals)>;
 
 impl Router {
     /// Groups tablets by the core that led them when this one last looked; this core comes last, so that it works while the others
-    /// do. Those without a core have to be read one by one: their leader is not known, or calls for several cannot be used now.
+    /// do. Those without a core have to be read one by one: their leader is not known, or this node has no epoch yet.
     pub fn by_leader(&self, parts: impl Iterator<Item = (TabletId, Intervals)>) -> Vec<(Option<Seat>, Parts)> {
         let has_epoch = self.tablets().clock().shared().floor() != Timestamp::MAX;
-        let is_available = has_epoch && self.is_enabled(Feature::BatchedCalls);
         let own = Seat { node: self.node(), core: self.core() };
         let mut groups: BTreeMap<(bool, Option<Seat>), Parts> = BTreeMap::new();
         for (tablet, positions) in parts {
             let core = self.local_core(tablet).or_else(|| self.tablets().peek(tablet).map(|_| own.core));
             let seat = core.map(|core| Seat { core, ..own }).or_else(|| self.network()?.usual_leader(tablet));
-            let seat = seat.filter(|_| is_available);
+            let seat = seat.filter(|_| has_epoch);
             groups.entry((seat == Some(own), seat)).or_default().push((tablet, positions));
         }
         groups.into_iter().map(|((_, seat), parts)| (seat, parts)).collect()

@@ -1,4 +1,4 @@
-//! The bytes in a [`Probe`] and in its reply, and how it reaches a node of an older build. `fragment/probe` serves it.
+//! The bytes in a [`Probe`] and in its reply. `fragment/probe` serves it.
 //!
 //! Both the ranges and the reply are pairs of byte strings, each behind its length as four bytes in little-endian order:
 //!
@@ -19,7 +19,6 @@ use super::{
 use crate::{
     base::{
         boxed::Boxed,
-        features::Feature,
         ids::{IndexId, Seat, StorageId, TabletId},
         position::Intervals,
         row::keep_columns,
@@ -176,8 +175,7 @@ pub fn seat_of(router: &Router, tablet: TabletId) -> Option<Seat> {
     last_leader(router, tablet).filter(|_| router.tablets().clock().shared().floor() != Timestamp::MAX)
 }
 
-/// Asks one core of any node, and searches for no leader. Until all nodes know the call, it may have only one range and must not
-/// want the rows of a global index.
+/// Asks one core of any node, and searches for no leader.
 pub fn send(router: &Router, seat: Seat, mut call: Probe) -> Boxed<'_, Result<Option<Vec<u8>>>> {
     call.followers = follower_terms(router, &call.parts);
     if seat.node == router.node() {
@@ -185,9 +183,6 @@ pub fn send(router: &Router, seat: Seat, mut call: Probe) -> Boxed<'_, Result<Op
     }
     match call.parts.first().map(|(tablet, _)| *tablet) {
         None => Box::pin(std::future::ready(Ok(None))),
-        Some(tablet) if !router.is_enabled(Feature::RangeProbes) => {
-            Box::pin(send_as_older_call(router, seat, tablet, call))
-        }
         Some(tablet) if call.is_alone => {
             Box::pin(async move { Ok(router.call_at(seat, tablet, call).await?.map(|it| take_snapshot(router, it))) })
         }
@@ -211,38 +206,4 @@ fn take_snapshot(router: &Router, mut reply: Vec<u8>) -> Vec<u8> {
         reply.drain(..2 * size_of::<u32>() + snapshot.len());
     }
     reply
-}
-
-async fn send_as_older_call(router: &Router, seat: Seat, tablet: TabletId, call: Probe) -> Result<Option<Vec<u8>>> {
-    let Probe { view, storage, index, parts, followers, limit, reverse, wants_rows, must_be_latest, .. } = call;
-    let (start, end) = match Vec::from_iter(ranges(&call.ranges))[..] {
-        [] => (Vec::new(), Some(Vec::new())),
-        [(start, end)] => (start.to_vec(), end.map(<[u8]>::to_vec)),
-        _ => return Ok(None),
-    };
-    if !call.wants_versions {
-        let call = ReadRange {
-            view,
-            storage,
-            index,
-            parts,
-            followers,
-            start,
-            end,
-            limit,
-            reverse,
-            wants_rows,
-            must_be_latest,
-        };
-        return router.call_at(seat, tablet, call).await;
-    }
-    let call = ScanFirst { view, storage, index, parts, followers, start, end, limit };
-    // That reply ends early only at a size which this form reaches too, so `versions` tells when more may follow.
-    Ok(router.call_at(seat, tablet, call).await?.map(|(found, _)| {
-        let mut reply = Vec::new();
-        for ((key, value), at) in &found {
-            push_entry((key, value), &at.0.to_le_bytes(), &mut reply);
-        }
-        reply
-    }))
 }

@@ -85,24 +85,24 @@ impl Registry {
 
     /// Sets what a read of these tablets expects. The view may come from a call to another tablet.
     #[inline]
-    pub(super) fn mark_view(&self, view: &mut ReadView, tablets: impl IntoIterator<Item = TabletId>, may_expect: bool) {
+    pub(super) fn mark_view(&self, view: &mut ReadView, tablets: impl IntoIterator<Item = TabletId>) {
         if let Some(transaction) = view.transaction {
-            view.expected = if may_expect { self.expected(transaction, tablets) } else { Expected::Nothing };
+            view.expected = self.expected(transaction, tablets);
         }
     }
 
     /// Sets what a write expects. A fragment that writes to other tablets has set it by itself.
     #[inline]
-    pub(super) fn mark_write(&self, id: TransactionId, expected: &mut Expected, tablet: TabletId, may_expect: bool) {
-        if may_expect && *expected == Expected::Nothing {
+    pub(super) fn mark_write(&self, id: TransactionId, expected: &mut Expected, tablet: TabletId) {
+        if *expected == Expected::Nothing {
             *expected = self.expected(id, [tablet]);
         }
     }
 
-    /// Sets what a call to a tablet expects. `may_expect` is false while some node cannot read that.
-    pub(super) fn mark(&self, request: &mut Request, tablet: TabletId, may_expect: bool) {
-        let mark_read = |view: &mut ReadView| self.mark_view(view, [tablet], may_expect);
-        let mark_write = |id, expected: &mut Expected| self.mark_write(id, expected, tablet, may_expect);
+    /// Sets what a call to a tablet expects.
+    pub(super) fn mark(&self, request: &mut Request, tablet: TabletId) {
+        let mark_read = |view: &mut ReadView| self.mark_view(view, [tablet]);
+        let mark_write = |id, expected: &mut Expected| self.mark_write(id, expected, tablet);
         match request {
             Request::Tablet(request) => match request {
                 TabletRequest::BufferWrites(call) => mark_write(call.transaction, &mut call.expected),
@@ -123,20 +123,20 @@ impl Registry {
                 FragmentCall::ChangeRowVouched(call) => mark_read(&mut call.change.view),
                 FragmentCall::ReadShort(call) => {
                     let tablets = call.others.iter().map(|part| part.0).chain([tablet]);
-                    self.mark_view(&mut call.request.view, tablets, may_expect);
+                    self.mark_view(&mut call.request.view, tablets);
                 }
                 FragmentCall::Probe(call) => {
-                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
+                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0));
                 }
                 FragmentCall::ReadRange(call) => {
-                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
+                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0));
                 }
                 FragmentCall::ScanFirst(call) => {
-                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0), may_expect);
+                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0));
                 }
                 FragmentCall::ChangeByProgram(call) => mark_read(&mut call.writer.view),
                 FragmentCall::ChangeBatch(call) => {
-                    call.parts.iter_mut().for_each(|it| self.mark_view(&mut it.writer.view, [it.tablet], may_expect));
+                    call.parts.iter_mut().for_each(|it| self.mark_view(&mut it.writer.view, [it.tablet]));
                 }
                 FragmentCall::CommitByProgram(_)
                 | FragmentCall::ClaimRow(_)

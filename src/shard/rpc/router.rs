@@ -28,7 +28,7 @@ use crate::{
     storage::lsm::ValueRef,
     tablet::{Call, LocalRead, Started, Tablet, TabletSet, multi::Peers},
     transport::{Class, Transport},
-    txn::{Broken, Expected, ReadView},
+    txn::{Broken, ReadView},
 };
 use bytes::Bytes;
 use std::{
@@ -218,7 +218,7 @@ impl Router {
         self.0.tablets.get(tablet).filter(|here| is_plain && !here.transactions.is_paused())
     }
 
-    /// Wraps a call, and states in it what its transaction has left on the tablet, once all nodes can read that.
+    /// Wraps a call, and states in it what its transaction has left on the tablet.
     fn request_for<C: Call<Family: Routed>>(&self, tablet: TabletId, call: C) -> Request {
         let mut request = Request::of(call);
         if let Request::Tablet(calls::TabletRequest::Rollback(call)) = &request
@@ -226,17 +226,16 @@ impl Router {
         {
             self.0.registry.drop_rows(call.transaction);
         }
-        self.0.registry.mark(&mut request, tablet, self.is_enabled(Feature::IntegrityChecks));
+        self.0.registry.mark(&mut request, tablet);
         request
     }
 
     /// The same for the view of a fragment.
     pub(crate) fn set_expected(&self, view: &mut ReadView, tablet: TabletId) {
-        self.0.registry.mark_view(view, [tablet], self.is_enabled(Feature::IntegrityChecks));
+        self.0.registry.mark_view(view, [tablet]);
     }
 
-    /// Notes that a tablet has acknowledged a write or a lock. It does so during a rolling upgrade too, so that a transaction
-    /// which outlasts the upgrade states what it has left with leaders of the older build.
+    /// Notes that a tablet has acknowledged a write or a lock.
     pub fn note_open(&self, transaction: TransactionId, tablet: TabletId) {
         self.0.registry.note_open(transaction, tablet);
     }
@@ -246,11 +245,6 @@ impl Router {
     #[inline]
     pub fn note_commit(&self, at: Timestamp) {
         self.0.tablets.clock().shared().saw(at);
-    }
-
-    /// What a call may state if the caller knows by itself whether the transaction is open on the tablet.
-    pub(crate) fn expecting(&self, is_open: bool) -> Expected {
-        if is_open && self.is_enabled(Feature::IntegrityChecks) { Expected::Open } else { Expected::Nothing }
     }
 
     /// The transactions that this core coordinates.

@@ -91,7 +91,7 @@ impl FenceRequest<'_> {
             // A holder that has released the table by rolling back to a savepoint is still open, and must not come back.
             self.admit_writers(&BTreeSet::new()).await?;
             // One that has come back already must finish. Kept out of its other tablets, it would deadlock with the drain.
-            let again = FenceRequest { expected: router.expecting(true), ..*self };
+            let again = FenceRequest { expected: Expected::Open, ..*self };
             holders = again.fence().await?.into_iter().flatten().flatten().collect();
         }
         // Each holder has left the core where it was found by now. It may have gone on to others before, and is perhaps still

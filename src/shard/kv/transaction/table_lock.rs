@@ -18,6 +18,7 @@ use crate::{
     error::{Effect, Error, Result},
     kv::Kv,
     rpc::calls,
+    txn::Expected,
 };
 use futures_lite::future;
 use std::{
@@ -155,7 +156,7 @@ pub(super) async fn acquire(
     let lock =
         locks.locks.entry(table).or_insert(TableLock { statement: transaction.statement, ..TableLock::default() });
     let (kv, id) = (&transaction.kv, transaction.id);
-    let expected = kv.router().expecting(was_held);
+    let expected = if was_held { Expected::Open } else { Expected::Nothing };
     let request = FenceRequest { router: kv.router(), transaction: id, table, fencing, expected, tablets };
     let (mut interrupt, mut is_interrupted) = (pin!(interrupt), false);
     let interrupted = async {
