@@ -296,7 +296,7 @@ fn first_rows(tablet: TabletContext, request: FragmentRequest) -> Boxed<'static,
 }
 
 /// The measurement of one fragment on this core before its first rows.
-pub(super) fn nothing_sent(tablet: &TabletContext) -> execute::Sent {
+fn nothing_sent(tablet: &TabletContext) -> execute::Sent {
     let (node, shard) = (tablet.fragments.router().node(), tablet.fragments.core());
     execute::Sent { node, shard, fragments: 1, ..execute::Sent::default() }
 }

@@ -25,7 +25,6 @@ mod producer;
 pub mod ranges;
 pub mod records;
 mod reread;
-mod row;
 pub mod row_change;
 pub mod row_writes;
 mod runner;

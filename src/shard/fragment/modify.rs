@@ -140,15 +140,7 @@ impl Modifier {
         Ok(snapshot)
     }
 
-    /// After [`Modifier::lock`]: gives a snapshot at which the row is the latest one.
-    pub fn move_to_now(&mut self) -> Result<Timestamp> {
-        let now = self.tablet.transactions.move_to_now(&self.writer).map_err(|failure| self.tablet.error(failure))?;
-        (self.summary.moved, self.view.snapshot) = (Some(now), now);
-        Ok(now)
-    }
-
-    /// Evaluates expressions of the statement. The work stops when the statement is rolled back: a request for a single row
-    /// is not dropped with its caller, so that is how it learns of a timeout or a cancel request.
+    /// Evaluates expressions of the statement. The work stops when the statement is rolled back.
     pub async fn evaluate<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         // It needs no waker: the work is ready again after each slice.
         let rolled_back = poll_fn(|_| match self.tablet.transactions.check_open(&self.writer) {

@@ -17,7 +17,7 @@ use crate::{
         probe::versions,
         slots::Slots,
     },
-    tablet::{Tablet, confirm::Vouch},
+    tablet::Tablet,
 };
 use std::{
     cell::{Cell, RefCell},
@@ -114,12 +114,6 @@ impl Fragments {
                 super::probe::serve(tablet, call.into(), move |reply| {
                     FragmentReply::ScanFirst(reply.map(|reply| versions(&reply, limit)))
                 })
-            }
-            FragmentCall::ChangeRow(calls::ChangeRow { key, change }) => {
-                tablet.start_change((key, change), Vouch::default(), FragmentReply::ChangeRow)
-            }
-            FragmentCall::ChangeRowVouched(calls::ChangeRowVouched { key, change, follower, is_latest }) => {
-                tablet.start_change((key, change), Vouch { follower, is_latest }, FragmentReply::ChangeRowVouched)
             }
         }
     }

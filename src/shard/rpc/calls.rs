@@ -40,7 +40,7 @@ use crate::{
     env::queue::{Receiver, Sender},
     replication::multi::proto::CoreStatus,
     rpc::{
-        FragmentRequest, Reread, Status, Summary,
+        FragmentRequest, Reread, Status,
         activity::{ActivityReport, ActivityRequest, PauseReport, PauseRequest},
         batch::{BatchPart, PartOutcome},
         row_change::{ClaimOutcome, RowStep, RowWriter, StepOutcome},
@@ -104,17 +104,6 @@ family! {
     } -> bool, repeatable;
     /// [`ValidateCommit`] that compares only the first rows of a scan under a LIMIT.
     197 ValidateFirstRows { transaction: TransactionId, reads: Vec<Reread>, from: Timestamp, to: Timestamp } -> bool, repeatable;
-    /// Updates or deletes the row with this user key, and registers the transaction with the tablet. Replies with the summary and
-    /// the row of RETURNING. Only older builds send this call and the next.
-    36 ChangeRow { key: Vec<u8>, change: Box<FragmentRequest> } -> (Box<Summary>, Option<Batch>), once;
-    /// [`ChangeRow`] with the caller's follower of the tablet, whose term may stand for the read barrier. With `is_latest` the
-    /// snapshot may be old, and the row is changed as it is now.
-    64 ChangeRowVouched {
-        key: Vec<u8>,
-        change: Box<FragmentRequest>,
-        follower: Option<FollowerTerm>,
-        is_latest: bool,
-    } -> (Box<Summary>, Option<Batch>), once;
     /// Locks a row and runs a write program on it, and registers the transaction with the tablet.
     84 ChangeByProgram { step: RowStep, writer: Box<RowWriter>, wants_row: bool } -> StepOutcome, once;
     /// Runs a write program on the latest version of a row, and commits later than the caller's `clock`. Replies with the tablet's

@@ -119,8 +119,6 @@ impl Registry {
                 _ => {}
             },
             Request::Fragment(call) => match call {
-                FragmentCall::ChangeRow(call) => mark_read(&mut call.change.view),
-                FragmentCall::ChangeRowVouched(call) => mark_read(&mut call.change.view),
                 FragmentCall::ReadShort(call) => {
                     let tablets = call.others.iter().map(|part| part.0).chain([tablet]);
                     self.mark_view(&mut call.request.view, tablets);

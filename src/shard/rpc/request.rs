@@ -91,8 +91,6 @@ impl Request {
             Request::Fragment(FragmentCall::ValidateReads(call)) => call.to,
             Request::Fragment(FragmentCall::ValidateCommit(call)) => call.to,
             Request::Fragment(FragmentCall::ValidateFirstRows(call)) => call.to,
-            Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.time(),
-            Request::Fragment(FragmentCall::ChangeRowVouched(call)) => call.change.time(),
             Request::Fragment(FragmentCall::ChangeByProgram(call)) => {
                 call.writer.view.snapshot.max(Timestamp(call.writer.transaction.0))
             }
@@ -133,7 +131,7 @@ impl Request {
                 call.parts.first().map(|part| part.writer.transaction)
             }
             Request::Fragment(FragmentCall::ChangeByProgram(call)) => Some(call.writer.transaction),
-            _ => self.row_change().map(|modify| modify.transaction),
+            _ => None,
         }
     }
 
@@ -145,15 +143,6 @@ impl Request {
             Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
             Request::Fragment(FragmentCall::ChangeByProgram(call)) => Some(call.writer.transaction),
-            _ => self.row_change().map(|modify| modify.transaction),
-        }
-    }
-
-    /// What a change by key does.
-    fn row_change(&self) -> Option<&super::Modify> {
-        match self {
-            Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.modify.as_ref(),
-            Request::Fragment(FragmentCall::ChangeRowVouched(call)) => call.change.modify.as_ref(),
             _ => None,
         }
     }
@@ -179,7 +168,7 @@ impl Request {
             Request::Fragment(FragmentCall::ChangeBatch(call)) => {
                 call.parts.first().and_then(|it| it.writer.lock_timeout)
             }
-            _ => self.row_change().map_or(Some(Duration::ZERO), |modify| modify.patience),
+            _ => Some(Duration::ZERO),
         };
         timeout.unwrap_or(Duration::MAX)
     }

@@ -186,9 +186,10 @@ pub fn requests(random: &mut Generator) -> Vec<Request> {
             lock_timeout: patience,
             expected: Expected::Nothing,
         }),
-        Request::of(calls::ChangeRow {
-            key: random.bytes(9),
-            change: Box::new(FragmentRequest { context: scans, ..fragment(plan, None) }),
+        Request::of(calls::ReadShort {
+            others: vec![(TabletId(2), span().positions)],
+            followers: Vec::new(),
+            request: Box::new(FragmentRequest { context: scans, ..fragment(plan, None) }),
         }),
         Request::of(calls::Load {
             transaction,
@@ -439,7 +440,7 @@ pub fn responses(random: &mut Generator) -> Vec<Result<Response>> {
         })),
         tablet(TabletReply::ScanRange(vec![(random.bytes(9), random.bytes(20))])),
         tablet(TabletReply::Flush(())),
-        Ok(Response::Fragment(FragmentReply::ChangeRow((Box::new(summary()), Some(batch(random, 2)))))),
+        Ok(Response::Fragment(FragmentReply::ReadShort(Some(vec![batch(random, 2)])))),
         Ok(Response::Fragment(FragmentReply::ValidateReads(true))),
         control(ControlReply::AllocateEpoch(Epoch { at: Timestamp(9), catalog: 4 })),
         control(ControlReply::GetCatalogVersion(4)),

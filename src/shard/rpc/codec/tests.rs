@@ -87,8 +87,8 @@ fn requests_and_answers_come_back() {
         for mut response in responses(random) {
             let catalog = Arc::default();
             let arrived = through(&response, &catalog).unwrap();
-            if let Ok(Response::Fragment(calls::FragmentReply::ChangeRow((_, Some(row))))) = &mut response {
-                forget_type_of_null_numbers(row);
+            if let Ok(Response::Fragment(calls::FragmentReply::ReadShort(Some(batches)))) = &mut response {
+                batches.iter_mut().for_each(forget_type_of_null_numbers);
             }
             assert_eq!(shown(&arrived), shown(&response));
         }

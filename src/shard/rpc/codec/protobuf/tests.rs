@@ -40,9 +40,10 @@ fn read_file(path: &str) -> String {
     std::fs::read_to_string(crate::base::golden::repository().join(path)).unwrap()
 }
 
-/// The declarations that a `.proto` text lacks (+) and has too many (-). Lines of comments do not count.
+/// The declarations that a `.proto` text lacks (+) and has too many (-). Comments and reserved numbers do not count.
 fn differences(proto: &str) -> Vec<String> {
-    let code = Vec::from_iter(proto.lines().filter(|line| !line.trim_start().starts_with("//"))).join("\n");
+    let counts = |line: &&str| !["//", "reserved "].iter().any(|start| line.trim_start().starts_with(start));
+    let code = Vec::from_iter(proto.lines().filter(counts)).join("\n");
     let blocks = code.split("\n\n").map(str::trim).filter(|block| block.ends_with('}'));
     let declared: BTreeSet<String> =
         blocks.filter(|block| !block.starts_with("message Envelope ")).map(str::to_owned).collect();
