@@ -8,8 +8,9 @@
 use bytes::Bytes;
 use distdb::base::hash;
 use distdb::replication::raft::{
-    Coalescer, Duties, Group, GroupId, Membership, Message, Options, Payload, ReplicaId, RoleName, Stored, decode,
+    Duties, Group, GroupId, Membership, Message, Options, Payload, ReplicaId, RoleName, Stored, decode,
 };
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -113,8 +114,8 @@ fn proposals(batch: u64, time: Duration) {
 }
 
 /// One tick of all groups of three nodes; heartbeats go through bytes, as between nodes.
-fn tick(trios: &mut [Trio], coalescers: &mut [Coalescer]) -> usize {
-    let mut frames = Vec::new();
+fn tick(trios: &mut [Trio]) -> usize {
+    let mut parcels: BTreeMap<_, Vec<u8>> = BTreeMap::new();
     for trio in trios.iter_mut() {
         for at in 0..trio.groups.len() {
             let asleep = trio.groups[at].is_asleep();
@@ -124,17 +125,13 @@ fn tick(trios: &mut [Trio], coalescers: &mut [Coalescer]) -> usize {
             }
         }
         for message in trio.messages.drain(..) {
-            let node = message.from.node.0 as usize - 1;
-            assert!(coalescers[node].keep(message).is_none(), "idle groups send heartbeats only");
+            message.encode(parcels.entry((message.from.node, message.to.node)).or_default());
         }
     }
     let mut bytes = 0;
-    for coalescer in coalescers.iter_mut() {
-        coalescer.flush(|_, frame| frames.push(frame));
-    }
-    for frame in frames {
-        bytes += frame.len();
-        for message in decode(&frame.into()).expect("own bytes are read") {
+    for parcel in parcels.into_values() {
+        bytes += parcel.len();
+        for message in decode(&parcel.into()).expect("own bytes are read") {
             let trio = &mut trios[message.group.0 as usize];
             trio.groups[message.to.node.0 as usize - 1].step(message);
         }
@@ -154,13 +151,12 @@ fn tick(trios: &mut [Trio], coalescers: &mut [Coalescer]) -> usize {
 fn idle(groups: u64, sleep_ticks: u32, ticks: u32) {
     let options = Arc::new(Options { sleep_ticks, ..Options::default() });
     let mut trios: Vec<Trio> = (0..groups).map(|group| Trio::new(group, &options)).collect();
-    let mut coalescers: Vec<Coalescer> = (0..REPLICAS).map(|_| Coalescer::default()).collect();
     for _ in 0..30 {
-        tick(&mut trios, &mut coalescers);
+        tick(&mut trios);
     }
     let asleep = trios.iter().flat_map(|trio| &trio.groups).filter(|group| group.status().asleep).count();
     let begin = Instant::now();
-    let bytes: usize = (0..ticks).map(|_| tick(&mut trios, &mut coalescers)).sum();
+    let bytes: usize = (0..ticks).map(|_| tick(&mut trios)).sum();
     let count = groups as u32 * REPLICAS * ticks;
     let nanos = begin.elapsed().as_nanos() as f64 / f64::from(count);
     println!(

@@ -224,8 +224,8 @@ pub const RAFT_APPEND_BYTES_MAX: usize = 8 << 20;
 pub const RAFT_APPEND_ENTRIES_MAX: usize = 4096;
 /// Bytes of one proposal.
 pub const RAFT_COMMAND_BYTES_MAX: usize = LOG_RECORD_BYTES_MAX - (64 << 10);
-/// Heartbeats of groups that travel in one frame between two nodes.
-pub const RAFT_HEARTBEATS_PER_FRAME_MAX: usize = 16_384;
+/// Messages of groups in one parcel between two nodes.
+pub const RAFT_PARCEL_MESSAGES_MAX: usize = 16_384;
 /// Bytes of a snapshot that travel to a replica at once.
 pub const SNAPSHOT_PIECE_BYTES: usize = 512 << 10;
 /// Tablets that a cluster has for each of its cores, about.

@@ -3,7 +3,7 @@
 //! It follows Ongaro and Ousterhout's paper and Ongaro's thesis: leader election with a vote before the vote, log
 //! replication, membership changes by joint consensus (in force as soon as they are in the log, as in the thesis),
 //! learners, transfer of leadership, reads by read index. Beyond them: appends that are acknowledged later than they are
-//! taken (asynchronous append), groups that sleep while nothing happens, heartbeats of many groups in one frame.
+//! taken (asynchronous append), and groups that sleep while nothing happens.
 //!
 //! A driver feeds [`Group::tick`], [`Group::step`], [`Group::propose`] and the like, then calls [`Group::take`] and
 //! carries out the [`Duties`] in the order of their fields:
@@ -33,7 +33,6 @@ mod election;
 mod entry;
 mod follower;
 mod group;
-mod heartbeat;
 mod leader;
 mod log;
 mod membership;
@@ -58,7 +57,6 @@ pub use appointed::FollowerProgress;
 pub use duties::{Duties, Event, HardState, ReadReady, Snapshot, Write, WriteNumber};
 pub use entry::{Entry, EntryId, GroupId, Index, Payload, ReplicaId, Term};
 pub use group::{Group, RoleName, Status, Stored};
-pub use heartbeat::Coalescer;
 pub use membership::{Change, Membership};
 pub use message::{Body, Message};
 pub use options::{Broken, Options};

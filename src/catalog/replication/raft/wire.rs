@@ -5,7 +5,7 @@
 use crate::{
     base::{
         ids::NodeId,
-        limits::{RAFT_APPEND_ENTRIES_MAX, RAFT_COMMAND_BYTES_MAX, RAFT_HEARTBEATS_PER_FRAME_MAX, RAFT_REPLICAS_MAX},
+        limits::{RAFT_APPEND_ENTRIES_MAX, RAFT_COMMAND_BYTES_MAX, RAFT_PARCEL_MESSAGES_MAX, RAFT_REPLICAS_MAX},
         protobuf::{begin, end, put_bytes, put_varints, read_integers},
         sqlstate::SqlState,
     },
@@ -16,9 +16,6 @@ use crate::{
 };
 use bytes::Bytes;
 use std::sync::Arc;
-
-/// A full frame of heartbeats is the parcel with the most messages.
-const MESSAGES_MAX: usize = RAFT_HEARTBEATS_PER_FRAME_MAX;
 
 /// As many as a core has groups that are busy, as a rule.
 const USUAL_MESSAGES: usize = 8;
@@ -60,11 +57,6 @@ impl Message {
         );
         put_body(body, out);
         end(start, out);
-    }
-
-    /// Whether many of its kind travel in one frame.
-    pub(super) fn is_beat(&self) -> bool {
-        matches!(self.body, Body::Heartbeat { .. } | Body::HeartbeatAnswer { .. } | Body::Sleep { .. })
     }
 }
 
@@ -127,7 +119,7 @@ fn put_membership(number: u32, membership: &Membership, out: &mut Vec<u8>) {
 pub fn decode(parcel: &Bytes) -> Result<Vec<Message>> {
     let mut messages = Vec::with_capacity(USUAL_MESSAGES);
     read_integers::<0>(parcel, |number, bytes| match number {
-        PARCEL_MESSAGES => push_within(MESSAGES_MAX, &mut messages, read_message(bytes, parcel)?),
+        PARCEL_MESSAGES => push_within(RAFT_PARCEL_MESSAGES_MAX, &mut messages, read_message(bytes, parcel)?),
         _ => Some(()),
     })
     .ok_or_else(|| Error::new(SqlState::PROTOCOL_VIOLATION, "a message of raft cannot be read"))?;

@@ -10,7 +10,7 @@ use crate::{
         ids::{NodeId, ShardId, TabletId},
         protobuf::MAGIC,
     },
-    replication::raft::{self, Body, Coalescer, Entry, Message},
+    replication::raft::{self, Body, Entry, Message},
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, mem, rc::Rc};
@@ -22,11 +22,7 @@ const PARCEL_BYTES_MIN: usize = 256;
 
 /// What waits to be sent.
 #[derive(Default)]
-pub(super) struct Post {
-    /// Heartbeats, by the core that they go to.
-    beats: BTreeMap<ShardId, Coalescer>,
-    parcels: BTreeMap<Address, Parcel>,
-}
+pub(super) struct Post(BTreeMap<Address, Parcel>);
 
 type Address = (NodeId, ShardId, Kind);
 
@@ -51,8 +47,7 @@ impl Replicas {
         if carries_data(&message) && self.is_paused_for(tablet, message.to.node) {
             return;
         }
-        let Post { beats, parcels } = &mut *self.0.post.borrow_mut();
-        let Some(message) = beats.entry(core).or_default().keep(message) else { return };
+        let Post(parcels) = &mut *self.0.post.borrow_mut();
         let (kind, size) = match &message.body {
             Body::Append { entries, .. } => (Kind::Entries, entries.iter().map(Entry::size).sum()),
             _ => (Kind::Signal, 0),
@@ -76,10 +71,7 @@ impl Replicas {
 
     /// Sends all that was posted.
     pub(super) fn send_parcels(&self) {
-        let Post { beats, parcels } = &mut *self.0.post.borrow_mut();
-        for (core, beats) in beats {
-            beats.flush(|node, bytes| self.room(parcels, (node, *core, Kind::Signal), bytes.len()).extend(bytes));
-        }
+        let Post(parcels) = &mut *self.0.post.borrow_mut();
         parcels.iter_mut().for_each(|(to, parcel)| self.send_parcel(*to, parcel));
     }
 

@@ -208,7 +208,7 @@ fn entries_and_messages_are_bounded() {
         let long = with_body(append(vec![Payload::Noop; limits::RAFT_APPEND_ENTRIES_MAX + excess]));
         assert_eq!(is_read(encoded(&long)), excess == 0);
         let short = encoded(&with_body(Body::Awake));
-        assert_eq!(is_read(short.repeat(limits::RAFT_HEARTBEATS_PER_FRAME_MAX + excess).into()), excess == 0);
+        assert_eq!(is_read(short.repeat(limits::RAFT_PARCEL_MESSAGES_MAX + excess).into()), excess == 0);
     }
 }
 
