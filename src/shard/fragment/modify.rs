@@ -141,7 +141,7 @@ impl Modifier {
     }
 
     /// Evaluates expressions of the statement. The work stops when the statement is rolled back.
-    pub async fn evaluate<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    async fn evaluate<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         // It needs no waker: the work is ready again after each slice.
         let rolled_back = poll_fn(|_| match self.tablet.transactions.check_open(&self.writer) {
             Ok(()) => Poll::Pending,

@@ -14,7 +14,6 @@ use crate::{
         Handling, Response, Router, Summary,
         calls::{self, FragmentCall, FragmentReply},
         peer::Peer,
-        probe::versions,
         slots::Slots,
     },
     tablet::Tablet,
@@ -107,14 +106,7 @@ impl Fragments {
             FragmentCall::ReadShort(call) => Handling::pending(super::short::read(tablet, call), |rows| {
                 Response::Fragment(FragmentReply::ReadShort(rows))
             }),
-            FragmentCall::Probe(call) => super::probe::serve(tablet, call, FragmentReply::Probe),
-            FragmentCall::ReadRange(call) => super::probe::serve(tablet, call.into(), FragmentReply::ReadRange),
-            FragmentCall::ScanFirst(call) => {
-                let limit = call.limit;
-                super::probe::serve(tablet, call.into(), move |reply| {
-                    FragmentReply::ScanFirst(reply.map(|reply| versions(&reply, limit)))
-                })
-            }
+            FragmentCall::Probe(call) => super::probe::serve(tablet, call),
         }
     }
 

@@ -131,32 +131,6 @@ family! {
     /// Runs a fragment that is expected to read few rows over this tablet and `others`, which the same core leads. `None` if that
     /// fails or takes long: the caller then runs a fragment on each tablet.
     70 ReadShort { others: Vec<(TabletId, Intervals)>, followers: Vec<(TabletId, FollowerTerm)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;
-    /// [`Probe`] of one range with `wants_versions`, and whether more entries may follow. This call and the next are sent only until
-    /// the feature `range_probes` is enabled.
-    71 ScanFirst {
-        view: ReadView,
-        storage: StorageId,
-        index: IndexId,
-        parts: Vec<(TabletId, Intervals)>,
-        followers: Vec<(TabletId, FollowerTerm)>,
-        start: Vec<u8>,
-        end: Option<Vec<u8>>,
-        limit: u32,
-    } -> Option<(Vec<Version>, bool)>, idempotent;
-    /// [`Probe`] of one range, without the rows of a global index.
-    80 ReadRange {
-        view: ReadView,
-        storage: StorageId,
-        index: IndexId,
-        parts: Vec<(TabletId, Intervals)>,
-        followers: Vec<(TabletId, FollowerTerm)>,
-        start: Vec<u8>,
-        end: Option<Vec<u8>>,
-        limit: u32,
-        reverse: bool,
-        wants_rows: bool,
-        must_be_latest: bool,
-    } -> Option<Vec<u8>>, idempotent;
     /// The first entries of an index in some ranges, over all buckets of tablets that the same core leads (`rpc/probe.rs`). `None` if
     /// that fails or proves long. A GIN index is read forward, and its entries of the empty token come first.
     82 Probe {
@@ -189,15 +163,16 @@ family! {
     /// Waits until no other transaction that has written to a locked table is open. Sent to any tablet. It is a control call
     /// because the leader first records the lock for its successors.
     22 DrainWriters { table: TableId, transaction: TransactionId } -> (), repeatable;
-    /// [`LockTable`] for the addressed tablet, and then for those of `others` that the same core leads. Replies with the tablets
-    /// that have the lock. This call and the next three are sent to any tablet.
+    /// Takes a table lock on the addressed tablet, and then on those of `others` that the same core leads. Until [`UnlockTable`], no
+    /// other transaction begins to write to the table, which need not be in the catalog. Replies with the tablets that have the lock.
+    /// This call and the next three are sent to any tablet.
     100 FenceTablets {
         table: TableId,
         transaction: TransactionId,
         others: Vec<TabletId>,
         is_shared: bool,
         spares_key_share: bool,
-        /// As in [`LockTable`].
+        /// `Open` if the transaction upgrades a shared lock, which must still be held.
         expected: Expected,
     } -> Vec<(TabletId, Undrained)>, repeatable;
     /// Fails with 40001 if one of these table locks is lost, and records them for later leaders. Replies with the tablets checked.
@@ -384,9 +359,8 @@ family! {
     57 GetActivity { request: Proto<ActivityRequest> } -> Proto<ActivityReport>, idempotent;
     /// A step of the pause of a node's READ COMMITTED sessions.
     246 PauseSessions { request: Proto<PauseRequest> } -> Proto<PauseReport>, idempotent;
-    /// Makes the node drop its values of a sequence, if it has reserved them before this epoch.
-    58 VoidSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> (), idempotent;
-    /// [`VoidSequenceBlock`] that replies with the last value which the node has given out of the block, if it knows that.
+    /// Makes the node drop its values of a sequence, if it has reserved them before this epoch. Replies with the last value that the
+    /// node has given out of the block, if it knows that.
     227 ReleaseSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> Option<i64>, idempotent;
     /// Takes up to `count` values of the node's block of a sequence, if this version of the counter has reserved it. Replies with the
     /// last value that was given out before.

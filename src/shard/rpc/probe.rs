@@ -13,7 +13,7 @@
 
 use super::{
     Router,
-    calls::{Probe, ReadRange, ScanFirst, Version},
+    calls::{Probe, Version},
     reads::{follower_terms, last_leader},
 };
 use crate::{
@@ -150,23 +150,6 @@ impl Probe {
     #[inline]
     pub fn of(&self, parts: Vec<(TabletId, Intervals)>, ranges: Vec<u8>) -> Probe {
         Probe { parts, followers: Vec::new(), ranges, ..*self }
-    }
-}
-
-impl From<ReadRange> for Probe {
-    fn from(call: ReadRange) -> Probe {
-        let ReadRange { parts, followers, reverse, wants_rows, must_be_latest, .. } = call;
-        let mut probe = Probe::new(call.view, call.storage, call.index, call.limit);
-        push_range(&call.start, call.end.as_deref(), &mut probe.ranges);
-        Probe { parts, followers, reverse, wants_rows, must_be_latest, ..probe }
-    }
-}
-
-impl From<ScanFirst> for Probe {
-    fn from(call: ScanFirst) -> Probe {
-        let mut probe = Probe::new(call.view, call.storage, call.index, call.limit);
-        push_range(&call.start, call.end.as_deref(), &mut probe.ranges);
-        Probe { parts: call.parts, followers: call.followers, wants_versions: true, ..probe }
     }
 }
 

@@ -126,12 +126,6 @@ impl Registry {
                 FragmentCall::Probe(call) => {
                     self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0));
                 }
-                FragmentCall::ReadRange(call) => {
-                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0));
-                }
-                FragmentCall::ScanFirst(call) => {
-                    self.mark_view(&mut call.view, call.parts.iter().map(|part| part.0));
-                }
                 FragmentCall::ChangeByProgram(call) => mark_read(&mut call.writer.view),
                 FragmentCall::ChangeBatch(call) => {
                     call.parts.iter_mut().for_each(|it| self.mark_view(&mut it.writer.view, [it.tablet]));

@@ -101,9 +101,7 @@ impl Request {
             Request::Fragment(FragmentCall::CommitByProgram(call)) => call.clock,
             Request::Fragment(FragmentCall::ClaimRow(call)) => call.snapshot,
             Request::Fragment(FragmentCall::ReadShort(call)) => call.request.time(),
-            Request::Fragment(FragmentCall::ScanFirst(call)) => call.view.snapshot,
             Request::Fragment(FragmentCall::Probe(call)) => call.view.snapshot,
-            Request::Fragment(FragmentCall::ReadRange(call)) => call.view.snapshot,
             Request::Control(_) | Request::Core(_) | Request::Multi(_) => Timestamp::MIN,
         }
     }
@@ -124,9 +122,7 @@ impl Request {
             Request::Tablet(TabletRequest::PrepareWrites(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
-            Request::Tablet(TabletRequest::LockTableShared(call)) => Some(call.transaction),
             Request::Control(ControlRequest::FenceTablets(call)) => Some(call.transaction),
-            Request::Tablet(TabletRequest::LockTable(call)) => Some(call.transaction),
             Request::Fragment(FragmentCall::ChangeBatch(call)) => {
                 call.parts.first().map(|part| part.writer.transaction)
             }

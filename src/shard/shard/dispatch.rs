@@ -430,10 +430,6 @@ impl Shard {
                 let history = self.node_reporter().map(|reporter| reporter.history(&call.request.0));
                 CoreReply::GetHistory(Proto(history.unwrap_or_default()))
             }
-            CoreRequest::VoidSequenceBlock(call) => {
-                self.tablets().clock().shared().sequence_blocks().void((call.oid, call.generation), call.epoch);
-                CoreReply::VoidSequenceBlock(())
-            }
             CoreRequest::ReleaseSequenceBlock(call) => CoreReply::ReleaseSequenceBlock(
                 self.tablets().clock().shared().sequence_blocks().void((call.oid, call.generation), call.epoch),
             ),

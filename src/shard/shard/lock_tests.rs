@@ -1,7 +1,7 @@
 //! Locks between transactions, on one core and over two.
 
 use super::{
-    tests::{alone, commit_one, get, now, put, together},
+    tests::{alone, commit_one, fence, get, now, put, together},
     *,
 };
 use crate::{
@@ -192,13 +192,9 @@ fn a_wait_can_be_made_to_give_way_and_no_later_one_is() {
         holder.roll_back(0).await;
         waits.await.unwrap().unwrap();
         // Those who change a table, too.
-        let fence = |transaction| calls::LockTable {
-            table: crate::base::ids::TableId(7),
-            transaction,
-            expected: crate::txn::Expected::Nothing,
-        };
-        shard.router().call(TabletId(0), fence(holder.id)).await.unwrap();
-        let (asking, request) = (shard.clone(), fence(other.id));
+        let table = crate::base::ids::TableId(7);
+        shard.router().call(TabletId(0), fence(table, holder.id)).await.unwrap();
+        let (asking, request) = (shard.clone(), fence(table, other.id));
         let waits =
             shard.env().spawn(TaskClass::Query, async move { asking.router().call(TabletId(0), request).await });
         while other.waiters(0).await == 0 {

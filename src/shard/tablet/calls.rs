@@ -112,21 +112,11 @@ macro_rules! tablet_calls {
         11 Forget { transactions: Vec<TransactionId> } -> (), idempotent;
         /// The state of a transaction here. One that has not prepared yet never will after this call.
         12 GetOutcome { transaction: TransactionId } -> Outcome, idempotent;
-        /// Takes a table lock: until [`UnlockTable`], no other transaction begins to write to the table, which need not be in the
-        /// catalog. Replies with the open transactions that have written to it, in ascending order.
-        14 LockTable {
-            table: TableId,
-            transaction: TransactionId,
-            /// `Open` if the transaction upgrades a shared lock, which must still be held. The last field, as in [`BufferWrites`].
-            expected: Expected,
-        } -> Vec<TransactionId>, repeatable;
         /// Releases the transaction's lock of one table or of all, and withdraws its waiting requests for them. After a commit it
         /// is sent once the new catalog is installed.
         15 UnlockTable { transaction: TransactionId, only: Option<TableId> } -> (), idempotent;
         /// Fails with 40001 if the transaction's writes here are lost, or their partition has moved.
         186 CheckOwnWrites { transaction: TransactionId, expected: Expected } -> (), idempotent;
-        /// [`LockTable`] for a lock that several transactions may hold at once.
-        50 LockTableShared { table: TableId, transaction: TransactionId } -> Vec<TransactionId>, repeatable;
         /// Locks keys without writing them, in order. The other fields are as in [`BufferWrites`].
         51 LockKeys {
             transaction: TransactionId,
@@ -297,7 +287,6 @@ impl TabletRequest {
             }
             Self::TryWrites(call) => call.lock_timeout,
             Self::LockKeys(call) => call.lock_timeout,
-            Self::LockTable(_) | Self::LockTableShared(_) => None,
             _ => Some(Duration::ZERO),
         }
     }

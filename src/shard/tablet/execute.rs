@@ -10,7 +10,7 @@ use crate::{
     base::{boxed::boxed, pack::Pack, time::Timestamp, write::Write},
     error::{Effect, Error, Result},
     storage::lsm::{Direction, ValueRef},
-    txn::{Decision, Failure, KeyState, LoadStep, Look, ReadView, TableUse, Waiting, Whole, Writer},
+    txn::{Decision, Failure, KeyState, LoadStep, Look, ReadView, TableUse, Whole, Writer},
 };
 use futures_lite::future;
 use std::{ops::Bound, pin::pin, time::Duration};
@@ -29,8 +29,6 @@ pub enum Started {
     /// The same for [`calls::TryWrites`].
     Trying((Writer, Timestamp), Vec<Write>, Vec<TableUse>),
     Loading(Writer, Pack, Vec<TableUse>, LoadStep),
-    /// With whether the lock is shared.
-    LockingTable(Waiting, bool),
     LockingKeys(Writer, Box<calls::LockKeys>),
 }
 
@@ -92,15 +90,6 @@ impl Tablet {
                 transactions.check_accepts()?;
                 transactions.forget(&call.transactions);
                 done(TabletReply::Forget(()))
-            }
-            TabletRequest::LockTable(call) => {
-                transactions.check_accepts()?;
-                transactions.check_expected_fence(call.table, call.transaction, call.expected)?;
-                Started::LockingTable(transactions.ask(call.table, call.transaction)?, false)
-            }
-            TabletRequest::LockTableShared(call) => {
-                transactions.check_accepts()?;
-                Started::LockingTable(transactions.ask(call.table, call.transaction)?, true)
             }
             TabletRequest::LockKeys(call) => {
                 transactions.check_expected(call.transaction, call.expected)?;
@@ -230,11 +219,6 @@ impl Tablet {
                     self.read_barrier().await?;
                 }
                 states.map(TabletReply::LockKeys)
-            }
-            Started::LockingTable(waiting, is_shared) => {
-                let holders = self.transactions.fence(waiting, is_shared).await;
-                self.strict_barrier().await?;
-                holders.map(if is_shared { TabletReply::LockTableShared } else { TabletReply::LockTable })
             }
         };
         reply.map_err(|failure| self.error(failure))

@@ -8,7 +8,7 @@ use super::{
 };
 use distdb::{
     base::{
-        ids::{IndexId, TabletId},
+        ids::{IndexId, TableId, TabletId, TransactionId},
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -92,6 +92,12 @@ fn it_takes_no_write_that_comes_beside_the_first_and_ends_nothing() {
     });
 }
 
+/// The call that locks a table exclusively on one tablet.
+pub(super) fn fence(table: TableId, transaction: TransactionId) -> calls::FenceTablets {
+    let (others, expected) = (Vec::new(), Expected::Nothing);
+    calls::FenceTablets { table, transaction, others, is_shared: false, spares_key_share: false, expected }
+}
+
 /// The leader would let writers in while an index is made.
 #[test]
 fn it_does_not_say_that_a_fence_stands() {
@@ -99,9 +105,7 @@ fn it_does_not_say_that_a_fence_stands() {
         let shard = shard(&machines.all[0]);
         let (begun, catalog) = (shard.kv().begin_transaction(), shard.catalog());
         let (transaction, table) = (begun.id(), catalog.tables().find(|table| table.name == "late").expect("made").id);
-        assert_sends_elsewhere(
-            shard.router().call(tablet, calls::LockTable { table, transaction, expected: Expected::Nothing }).await,
-        );
+        assert_sends_elsewhere(shard.router().call(tablet, fence(table, transaction)).await);
         assert_sends_elsewhere(shard.router().call(tablet, calls::DrainWriters { table, transaction }).await);
     });
 }
@@ -184,8 +188,9 @@ fn it_serves_no_scan_of_several_tablets() {
 
         let (first, index, other) = (parts[0].0, IndexId::PRIMARY, super::statement_tests::shard(&machines.all[1]));
         let scan = |followers| {
-            let (parts, start) = (parts.clone(), Vec::new());
-            let call = calls::ScanFirst { view, storage, index, parts, followers, start, end: None, limit: 5 };
+            let mut call = calls::Probe::new(view, storage, index, 5).of(parts.clone(), Vec::new());
+            probe::push_range(&[], None, &mut call.ranges);
+            (call.followers, call.wants_versions) = (followers, true);
             router.call_at(seat.unwrap(), first, call)
         };
         let votes = |term: fn(u64) -> u64| {
@@ -198,7 +203,7 @@ fn it_serves_no_scan_of_several_tablets() {
         assert_eq!(scan(Vec::new()).await.unwrap(), None);
         assert_eq!(scan(votes(|term| term + 1)).await.unwrap(), None);
         // The control: a follower that claimed the old term would get those rows.
-        assert!(scan(votes(|term| term)).await.unwrap().is_some_and(|(rows, _)| !rows.is_empty()));
+        assert!(scan(votes(|term| term)).await.unwrap().is_some_and(|entries| !entries.is_empty()));
     });
 }
 

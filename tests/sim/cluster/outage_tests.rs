@@ -162,11 +162,7 @@ fn who_has_led_before_and_after_another_does_not_say_that_its_fence_stands() {
         let (tablet, shard) = (tablet_led_by(there), shard(there));
         let (begun, catalog) = (shard.kv().begin_transaction(), shard.catalog());
         let (transaction, table) = (begun.id(), catalog.tables().find(|table| table.name == "late").expect("made").id);
-        shard
-            .router()
-            .call(tablet, calls::LockTable { table, transaction, expected: distdb::txn::Expected::Nothing })
-            .await
-            .unwrap();
+        shard.router().call(tablet, super::deposed_tests::fence(table, transaction)).await.unwrap();
         outage::set(&machines, true);
         let there_and_back = async {
             env.sleep(Duration::from_secs(1)).await;

@@ -78,19 +78,17 @@ impl From<Failure> for Halt {
     }
 }
 
-/// Handles a [`Probe`], or an older call that was converted to one. `wrap` makes the reply of that call.
+/// Handles a [`Probe`].
 #[inline]
-pub(super) fn serve(
-    tablet: TabletContext,
-    call: Probe,
-    wrap: impl FnOnce(Option<Vec<u8>>) -> FragmentReply + 'static,
-) -> Handling<Response> {
+pub(super) fn serve(tablet: TabletContext, call: Probe) -> Handling<Response> {
     let fragments = tablet.fragments.clone();
     match serve_at_once(tablet, &call) {
         Err(halt @ (Halt::Waits | Halt::Changed)) if call.is_alone || matches!(halt, Halt::Waits) => {
-            Handling::pending(serve_later(fragments, call, halt), |reply| Response::Fragment(wrap(reply)))
+            Handling::pending(serve_later(fragments, call, halt), |reply| {
+                Response::Fragment(FragmentReply::Probe(reply))
+            })
         }
-        reply => Handling::done(Response::Fragment(wrap(reply.ok()))),
+        reply => Handling::done(Response::Fragment(FragmentReply::Probe(reply.ok()))),
     }
 }
 

@@ -302,7 +302,10 @@ mod tests {
     use crate::{
         base::ids::{DatabaseId, TableId},
         catalog::Database,
-        shard::{Shard, tests::together},
+        shard::{
+            Shard,
+            tests::{fence, together},
+        },
     };
 
     /// The version of the catalog on each of two cores.
@@ -317,7 +320,7 @@ mod tests {
     /// A change of the catalog that has transaction, with the lock that keeps others out.
     async fn begin(shard: &Shard, name: &str) -> (Transaction, CatalogChange, Catalog) {
         let transaction = Transaction::begin(shard.kv());
-        let lock = calls::LockTable { table: TableId(0), transaction: transaction.id(), expected: Expected::Nothing };
+        let lock = fence(TableId(0), transaction.id());
         shard.router().call(system_tablet(&shard.catalog()), lock).await.unwrap();
         let base = shard.catalog();
         let mut catalog = Catalog::clone(&base);
@@ -363,8 +366,7 @@ mod tests {
             let (transaction, change, catalog) = begin(&shard, "new").await;
             let (table, id, tablets) = (TableId(7), transaction.id(), [TabletId(0), TabletId(1)]);
             for tablet in tablets {
-                let lock = calls::LockTable { table, transaction: id, expected: Expected::Nothing };
-                shard.router().call(tablet, lock).await.unwrap();
+                shard.router().call(tablet, fence(table, id)).await.unwrap();
             }
             assert_eq!(versions(&shard).await, [change.base.version(); 2]);
 

@@ -210,7 +210,6 @@ pub fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::Forget { transactions: vec![transaction, TransactionId(1)] }),
         Request::of(calls::GetOutcome { transaction }),
         Request::of(calls::AwaitRecovery),
-        Request::of(calls::LockTableShared { table: TableId(3), transaction }),
         Request::of(calls::LockKeys {
             transaction,
             snapshot,
@@ -260,13 +259,11 @@ pub fn requests(random: &mut Generator) -> Vec<Request> {
             to: snapshot,
         }),
         Request::of(calls::ListLocks),
-        Request::of(calls::VoidSequenceBlock { oid: 7, generation: 1, epoch: 2 }),
         Request::of(calls::ReleaseSequenceBlock { oid: 7, generation: 1, epoch: 2 }),
         Request::of(calls::ShareSequenceBlock { oid: 7, generation: 1, version: 2, count: 3 }),
         Request::of(calls::Notify { notifications: Vec::new() }),
         Request::of(calls::CancelWithKey { session: 1, key: vec![7; 32] }),
         Request::of(calls::GetActivity { request: Default::default() }),
-        Request::of(calls::LockTable { table: TableId(3), transaction, expected: Expected::Nothing }),
         Request::of(calls::AdmitWriters {
             table: TableId(3),
             transaction,
@@ -431,7 +428,6 @@ pub fn responses(random: &mut Generator) -> Vec<Result<Response>> {
         tablet(TabletReply::GetOutcome(Outcome::Committed(Timestamp(9)))),
         tablet(TabletReply::GetOutcome(Outcome::Prepared(Timestamp(9)))),
         tablet(TabletReply::GetOutcome(Outcome::Unknown)),
-        tablet(TabletReply::LockTable(vec![TransactionId(random.next()), TransactionId(1)])),
         tablet(TabletReply::GetOwnership((Some(ownership()), Timestamp(7)))),
         tablet(TabletReply::ReadPage(Page {
             writes: list(random, write),

@@ -38,6 +38,12 @@ pub(crate) fn insert(name: &str, value: &str) -> Write {
     Write { key: user_key(name), kind: WriteKind::Insert(value.into()) }
 }
 
+/// The call that locks a table exclusively on one tablet.
+pub(crate) fn fence(table: TableId, transaction: TransactionId) -> calls::FenceTablets {
+    let (others, expected) = (Vec::new(), crate::txn::Expected::Nothing);
+    calls::FenceTablets { table, transaction, others, is_shared: false, spares_key_share: false, expected }
+}
+
 pub(crate) async fn get(shard: &Shard, target: u16, view: ReadView, name: &str) -> Option<String> {
     shard
         .router()
@@ -357,12 +363,8 @@ fn a_fence_keeps_new_writers_out_and_lets_others_finish() {
         }
         let waiting = || shard.transactions().statistics().lock_waiters;
         shard.router().call(TabletId(0), write(theirs, "a", 1)).await.unwrap();
-        let fenced = shard
-            .router()
-            .call(TabletId(0), calls::LockTable { table, transaction: ours, expected: crate::txn::Expected::Nothing })
-            .await
-            .unwrap();
-        assert_eq!(fenced, [theirs]);
+        let fenced = shard.router().call(TabletId(0), fence(table, ours)).await.unwrap();
+        assert_eq!(fenced, [(TabletId(0), Some(vec![theirs]))]);
         let new = begin(&shard, write(late, "b", 1));
         let drained = begin(&shard, calls::DrainWriters { table, transaction: ours });
         while waiting() < 2 {
@@ -370,11 +372,7 @@ fn a_fence_keeps_new_writers_out_and_lets_others_finish() {
         }
         // Who has begun goes on, also with what it waits for; who waits for it would never be through.
         shard.router().call(TabletId(0), write(theirs, "c", 1)).await.unwrap();
-        let circle = shard
-            .router()
-            .call(TabletId(0), calls::LockTable { table, transaction: theirs, expected: crate::txn::Expected::Nothing })
-            .await
-            .unwrap_err();
+        let circle = shard.router().call(TabletId(0), fence(table, theirs)).await.unwrap_err();
         assert_eq!(circle.state(), SqlState::DEADLOCK_DETECTED);
         shard.router().call(TabletId(0), calls::CommitTransaction { transaction: theirs }).await.unwrap();
         drained.await.unwrap().unwrap();
@@ -400,10 +398,9 @@ fn a_request_for_a_fence_that_is_taken_back_takes_none() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path().into(), |shard| async move {
         let (table, first, second) = (TableId(7), TransactionId(1), TransactionId(2));
-        let fence = |transaction| calls::LockTable { table, transaction, expected: crate::txn::Expected::Nothing };
-        shard.router().call(TabletId(0), fence(first)).await.unwrap();
+        shard.router().call(TabletId(0), fence(table, first)).await.unwrap();
         let other = shard.clone();
-        let request = fence(second);
+        let request = fence(table, second);
         let waits = shard
             .env()
             .spawn(crate::env::TaskClass::Query, async move { other.router().call(TabletId(0), request).await });
@@ -413,7 +410,7 @@ fn a_request_for_a_fence_that_is_taken_back_takes_none() {
         shard.router().call(TabletId(0), calls::UnlockTable { transaction: second, only: Some(table) }).await.unwrap();
         assert!(waits.await.unwrap().is_err());
         shard.router().call(TabletId(0), calls::UnlockTable { transaction: first, only: Some(table) }).await.unwrap();
-        shard.router().call(TabletId(0), fence(TransactionId(3))).await.unwrap();
+        shard.router().call(TabletId(0), fence(table, TransactionId(3))).await.unwrap();
         assert_eq!(shard.transactions().statistics().lock_waiters, 0);
     });
 }
