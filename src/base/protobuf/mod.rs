@@ -8,6 +8,9 @@ use super::varint::{self, put_number};
 /// a version there, or the number of a node, tablet or SSTable, and none of these gets so large.
 pub const MAGIC: &[u8] = b"\x0Dddb1";
 
+/// The value of that field in a generated message.
+pub const MAGIC_NUMBER: u32 = u32::from_le_bytes(*b"ddb1");
+
 const VARINT: u32 = 0;
 const FIXED64: u32 = 1;
 const DELIMITED: u32 = 2;

@@ -39,6 +39,7 @@ mod membership;
 mod message;
 mod options;
 mod progress;
+pub mod proto;
 mod random;
 mod read;
 mod refusal;

@@ -7,27 +7,22 @@
 use crate::{
     base::{
         ids::{NodeId, TabletId},
-        protobuf::{self, Fields, Wire},
+        protobuf::{MAGIC, MAGIC_NUMBER},
         sqlstate::SqlState,
-        varint,
     },
     error::{Error, Result},
-    replication::raft::ReplicaId,
+    replication::raft::{
+        ReplicaId,
+        proto::{SnapshotPart, SnapshotReply},
+    },
 };
 use bytes::Bytes;
+use prost::Message;
 
 /// The manifest's number; no table has it.
 pub const MANIFEST: u64 = 0;
 /// Nothing else follows.
 pub const END: u64 = u64::MAX;
-
-/// Enough for all of a part but its data.
-const HEAD_BYTES: usize = 96;
-
-// Fields of `SnapshotPart` and `SnapshotReply`.
-const CHECKSUM: u32 = 9;
-const DATA: u32 = 10;
-const MISSING_FILES: u32 = 2;
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,28 +39,30 @@ pub struct Part {
 impl Part {
     /// To bytes.
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(HEAD_BYTES + self.bytes.len());
-        let [tablet, node, incarnation] = [self.tablet.0, self.to.node.0, self.to.incarnation].map(u64::from);
-        out.extend_from_slice(protobuf::MAGIC);
-        protobuf::put_varints(
-            &[0, tablet, node, incarnation, self.handle, self.file, self.length, self.offset],
-            &mut out,
-        );
-        protobuf::put_fixed64(CHECKSUM, check(&self.bytes), &mut out);
-        protobuf::put_bytes(DATA, &self.bytes, &mut out);
-        out.into()
+        let part = SnapshotPart {
+            magic: MAGIC_NUMBER,
+            tablet: self.tablet.0,
+            to_node: self.to.node.0,
+            to_incarnation: self.to.incarnation,
+            handle: self.handle,
+            file: self.file,
+            length: self.length,
+            offset: self.offset,
+            checksum: check(&self.bytes),
+            data: self.bytes.clone(),
+        };
+        part.encode_to_vec().into()
     }
 
     /// From bytes that came from another node.
     pub fn decode(bytes: Bytes) -> Result<Part> {
-        if !bytes.starts_with(protobuf::MAGIC) {
-            return Err(refused("has the encoding of an older release"));
-        }
-        let (part, checksum) = read_part(&bytes).ok_or_else(|| refused("is malformed"))?;
-        if check(&part.bytes) != checksum {
+        let part: SnapshotPart = read(bytes, "is malformed")?;
+        if check(&part.data) != part.checksum {
             return Err(refused("was damaged on its way"));
         }
-        Ok(part)
+        let to = ReplicaId { node: NodeId(part.to_node), incarnation: part.to_incarnation };
+        let SnapshotPart { tablet, handle, file, length, offset, data, .. } = part;
+        Ok(Part { tablet: TabletId(tablet), to, handle, file, length, offset, bytes: data })
     }
 
     /// Whether it ends its file.
@@ -74,42 +71,21 @@ impl Part {
     }
 }
 
-/// A part, and the checksum that came with it.
-fn read_part(message: &Bytes) -> Option<(Part, u64)> {
-    let (integers, data) = protobuf::read_integers_and::<9>(message, DATA)?;
-    let [_magic, tablet, node, incarnation, handle, file, length, offset, checksum] = integers;
-    let to = ReplicaId { node: NodeId(node.try_into().ok()?), incarnation: incarnation.try_into().ok()? };
-    let (tablet, bytes) = (TabletId(tablet.try_into().ok()?), message.slice_ref(data.unwrap_or_default()));
-    Some((Part { tablet, to, handle, file, length, offset, bytes }, checksum))
-}
-
 /// The answer to a part.
 pub fn encode_missing(missing: &[u64]) -> Bytes {
-    let mut out = protobuf::MAGIC.to_vec();
-    missing.iter().for_each(|file| protobuf::put_varint(MISSING_FILES, *file, &mut out));
-    out.into()
+    SnapshotReply { magic: MAGIC_NUMBER, missing_files: missing.to_vec() }.encode_to_vec().into()
 }
 
 /// The way back.
 pub fn decode_missing(bytes: &[u8]) -> Result<Vec<u64>> {
-    read_missing(bytes).ok_or_else(|| refused("got a malformed answer"))
+    read(Bytes::copy_from_slice(bytes), "got a malformed answer").map(|reply: SnapshotReply| reply.missing_files)
 }
 
-fn read_missing(reply: &[u8]) -> Option<Vec<u64>> {
-    let mut files: Vec<u64> = Vec::new();
-    for field in Fields(reply.strip_prefix(protobuf::MAGIC)?) {
-        match field? {
-            (MISSING_FILES, Wire::Varint(file)) => files.push(file),
-            (MISSING_FILES, Wire::Bytes(packed)) => {
-                let mut packed = varint::Reader(packed);
-                while !packed.0.is_empty() {
-                    files.push(packed.number()?);
-                }
-            }
-            _ => {}
-        }
+fn read<T: Message + Default>(bytes: Bytes, problem: &str) -> Result<T> {
+    if !bytes.starts_with(MAGIC) {
+        return Err(refused(problem).with_hint("If the other node runs an older release, upgrade it."));
     }
-    Some(files)
+    T::decode(bytes).map_err(|cause| refused(problem).with_cause(cause))
 }
 
 fn refused(what: &str) -> Error {
@@ -139,15 +115,16 @@ mod tests {
         damaged[encoded.len() - 2] ^= 1;
         assert!(Part::decode(damaged.into()).is_err());
         assert_eq!(decode_missing(&encode_missing(&[1, u64::MAX])).unwrap(), [1, u64::MAX]);
-        assert!(
-            Part::decode(encoded.slice(protobuf::MAGIC.len()..)).is_err() && decode_missing(&[]).is_err(),
-            "no magic"
-        );
-        let declared = |name: &str, bytes: Bytes| crate::declared::Declared::new("raft", name).read(&bytes).0;
-        let head = "tablet=70000 to_node=3 to_incarnation=9 handle=5 file=8 length=17 offset=10";
-        let expected = format!("{head} checksum={} data=a piece", check(&part.bytes));
-        assert_eq!(declared("SnapshotPart", part.encode()), expected);
-        assert_eq!(declared("SnapshotReply", encode_missing(&[4, 7])), "missing_files=4,7");
+        assert!(Part::decode(encoded.slice(MAGIC.len()..)).is_err() && decode_missing(&[]).is_err(), "no magic");
         assert_eq!(decode_missing(b"\x0Dddb1\x12\x02\x04\x07").unwrap(), [4, 7], "a packed list");
+    }
+
+    #[test]
+    fn a_part_and_its_answer_keep_their_bytes() {
+        let (to, bytes) = (ReplicaId { node: NodeId(3), incarnation: 9 }, Bytes::from_static(b"a piece"));
+        let part = Part { tablet: TabletId(2), to, handle: 5, file: 8, length: 17, offset: 10, bytes };
+        let head = b"\x0Dddb1\x10\x02\x18\x03\x20\x09\x28\x05\x30\x08\x38\x11\x40\x0A\x49";
+        assert_eq!(part.encode(), [&head[..], &check(&part.bytes).to_le_bytes()[..], &b"\x52\x07a piece"[..]].concat());
+        assert_eq!(encode_missing(&[4, 7]), &b"\x0Dddb1\x10\x04\x10\x07"[..]);
     }
 }
