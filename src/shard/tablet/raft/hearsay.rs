@@ -16,7 +16,7 @@ use crate::{
         time::Timestamp,
     },
     env::signal::Signal,
-    replication::raft::{Body, Message, ReplicaId, Term},
+    replication::raft::{Body, Message, ReplicaId, Term, proto},
     txn::Common,
 };
 use bytes::Bytes;
@@ -42,12 +42,10 @@ pub(super) struct Preface {
 impl Preface {
     /// Completes a parcel.
     pub fn seal(&self, mut parcel: Vec<u8>) -> Bytes {
-        let start = protobuf::begin(PREFACE, &mut parcel);
-        protobuf::put_varints(&[self.node.0.into(), self.is_whole.into(), self.is_paused.into()], &mut parcel);
-        for (number, time) in [(4, self.clock), (5, self.epoch), (6, self.fenced)] {
-            protobuf::put_fixed64(number, time.0, &mut parcel);
-        }
-        protobuf::end(start, &mut parcel);
+        let Preface { node, clock, epoch, fenced, is_whole, is_paused } = *self;
+        let preface =
+            proto::Preface { node: node.0, is_whole, is_paused, clock: clock.0, epoch: epoch.0, fenced: fenced.0 };
+        prost::encoding::message::encode(PREFACE, &preface, &mut parcel);
         parcel.into()
     }
 
@@ -59,9 +57,9 @@ impl Preface {
     /// Reads the preface of a parcel.
     pub fn of(parcel: &[u8]) -> Option<Preface> {
         let bytes = protobuf::read_integers_and::<0>(parcel, PREFACE)?.1?;
-        let [node, whole, paused, times @ ..] = protobuf::read_integers::<6>(bytes, |_, _| Some(()))?;
-        let (node, [clock, epoch, fenced]) = (NodeId(node.try_into().ok()?), times.map(Timestamp));
-        let preface = Preface { node, clock, epoch, fenced, is_whole: whole != 0, is_paused: paused != 0 };
+        let proto::Preface { node, is_whole, is_paused, clock, epoch, fenced } = prost::Message::decode(bytes).ok()?;
+        let [clock, epoch, fenced] = [clock, epoch, fenced].map(Timestamp);
+        let preface = Preface { node: NodeId(node), clock, epoch, fenced, is_whole, is_paused };
         // A clock never goes back, and after such a time there would soon be none left.
         (epoch.max(fenced) <= clock && clock.millis() < Timestamp::MAX.millis()).then_some(preface)
     }
@@ -204,12 +202,10 @@ mod tests {
     }
 
     #[test]
-    fn a_preface_has_the_fields_of_the_proto_file() {
+    fn a_preface_keeps_its_bytes() {
         let [fenced, epoch, clock] = [7, 8, 9].map(Timestamp);
         let preface = Preface { node: NodeId(3), clock, epoch, fenced, is_whole: true, is_paused: false };
-        let parcel = crate::declared::Declared::new("raft", "Parcel");
-        let (text, again) = parcel.read(&preface.sign_of_life());
-        assert_eq!(text, "preface=(node=3 is_whole=true clock=9 epoch=8 fenced=7)");
-        assert_eq!(Preface::of(&again), Some(preface));
+        let expected = "0d646462311a1f08031001210900000000000000290800000000000000310700000000000000";
+        assert_eq!(crate::base::golden::hexadecimal(&preface.sign_of_life()), expected);
     }
 }
