@@ -30,15 +30,6 @@ pub fn put_varint(number: u32, value: u64, out: &mut Vec<u8>) {
     put_number(value, out);
 }
 
-/// Appends the fields 1, 2 and so on, except those that are zero.
-pub fn put_varints(values: &[u64], out: &mut Vec<u8>) {
-    for (number, &value) in (1..).zip(values) {
-        if value != 0 {
-            put_varint(number, value, out);
-        }
-    }
-}
-
 /// Appends a `fixed64` field.
 pub fn put_fixed64(number: u32, value: u64, out: &mut Vec<u8>) {
     put_tag(number, FIXED64, out);

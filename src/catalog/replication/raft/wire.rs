@@ -1,18 +1,20 @@
-//! The messages of a `Parcel` in `proto/raft.proto`. Each message there has its integers first, numbered from 1.
+//! The messages of a `Parcel` in `proto/raft.proto`, converted from and to the generated types.
 //!
-//! Commands are not copied when they are decoded: they keep the memory that they arrived in.
+//! A parcel grows by one message at a time and is read in the same way, so no list of generated messages is built. Commands are not
+//! copied when they are decoded: they keep the memory that they arrived in.
 
+use super::{
+    Body, Entry, EntryId, GroupId, Index, Membership, Message, Payload, ReplicaId, Snapshot, Term,
+    proto::{self, Body as Sent},
+};
 use crate::{
     base::{
         ids::NodeId,
         limits::{RAFT_APPEND_ENTRIES_MAX, RAFT_COMMAND_BYTES_MAX, RAFT_PARCEL_MESSAGES_MAX, RAFT_REPLICAS_MAX},
-        protobuf::{begin, end, put_bytes, put_varints, read_integers},
+        protobuf::read_integers,
         sqlstate::SqlState,
     },
     error::{Error, Result},
-    replication::raft::{
-        Body, Entry, EntryId, GroupId, Index, Membership, Message, Payload, ReplicaId, Snapshot, Term,
-    },
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -20,186 +22,169 @@ use std::sync::Arc;
 /// As many as a core has groups that are busy, as a rule.
 const USUAL_MESSAGES: usize = 8;
 
+// The fields on the way to the lists that are counted before they are decoded.
 const PARCEL_MESSAGES: u32 = 2;
+const MESSAGE_APPEND: u32 = 7;
 const APPEND_ENTRIES: u32 = 5;
-const INSTALL_MEMBERSHIP: u32 = 4;
-
-// `Message.body`.
-const APPEND: u32 = 7;
-const APPEND_ACCEPTED: u32 = 8;
-const APPEND_REFUSED: u32 = 9;
-const HEARTBEAT: u32 = 10;
-const HEARTBEAT_ANSWER: u32 = 11;
-const SLEEP: u32 = 12;
-const AWAKE: u32 = 13;
-const READ_INDEX: u32 = 14;
-const READ_INDEX_ANSWER: u32 = 15;
-const PRE_VOTE: u32 = 16;
-const PRE_VOTE_ANSWER: u32 = 17;
-const VOTE: u32 = 18;
-const VOTE_ANSWER: u32 = 19;
-const INSTALL: u32 = 20;
-const TIMEOUT_NOW: u32 = 21;
-
-// `Entry.payload`.
-const COMMAND: u32 = 3;
-const MEMBERSHIP: u32 = 4;
-const NOOP: u32 = 5;
 
 impl Message {
     /// Appends the message to a parcel.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let Message { group, from, to, term, body } = self;
-        let start = begin(PARCEL_MESSAGES, out);
-        put_varints(
-            &[group.0, from.node.0.into(), from.incarnation.into(), to.node.0.into(), to.incarnation.into(), term.0],
-            out,
-        );
-        put_body(body, out);
-        end(start, out);
+        let message = proto::Message {
+            group: self.group.0,
+            from_node: self.from.node.0,
+            from_incarnation: self.from.incarnation,
+            to_node: self.to.node.0,
+            to_incarnation: self.to.incarnation,
+            term: self.term.0,
+            body: Some(sent_body(&self.body)),
+        };
+        prost::encoding::message::encode(PARCEL_MESSAGES, &message, out);
     }
 }
 
-fn put_body(body: &Body, out: &mut Vec<u8>) {
-    let (number, integers) = match body {
-        Body::Append { previous, commit, everywhere, entries: _ } => {
-            (APPEND, [previous.term.0, previous.index.0, commit.0, everywhere.0])
+fn sent_body(body: &Body) -> Sent {
+    match *body {
+        Body::Append { previous, commit, everywhere, ref entries } => Sent::Append(proto::Append {
+            previous_term: previous.term.0,
+            previous_index: previous.index.0,
+            commit: commit.0,
+            everywhere: everywhere.0,
+            entries: entries.iter().map(sent_entry).collect(),
+        }),
+        Body::AppendAccepted { last } => Sent::AppendAccepted(proto::AppendAccepted { last_index: last.0 }),
+        Body::AppendRefused { previous, hint } => Sent::AppendRefused(proto::AppendRefused {
+            hint_term: hint.term.0,
+            hint_index: hint.index.0,
+            previous_index: previous.0,
+        }),
+        Body::Heartbeat { commit, round } => Sent::Heartbeat(proto::Heartbeat { commit: commit.0, round }),
+        Body::HeartbeatAnswer { round } => Sent::HeartbeatAnswer(proto::HeartbeatAnswer { round }),
+        Body::Sleep { last } => Sent::Sleep(proto::EntryId { term: last.term.0, index: last.index.0 }),
+        Body::Awake => Sent::Awake(proto::Empty {}),
+        Body::ReadIndex { context } => Sent::ReadIndex(proto::ReadIndex { context }),
+        Body::ReadIndexAnswer { context, index } => Sent::ReadIndexAnswer(proto::ReadIndexAnswer {
+            context,
+            index: index.unwrap_or_default().0,
+            has_index: index.is_some(),
+        }),
+        Body::PreVote { last } => Sent::PreVote(proto::EntryId { term: last.term.0, index: last.index.0 }),
+        Body::PreVoteAnswer { granted } => Sent::PreVoteAnswer(proto::VoteAnswer { granted }),
+        Body::Vote { last, transfer } => {
+            Sent::Vote(proto::Vote { last_term: last.term.0, last_index: last.index.0, transfer })
         }
-        Body::AppendAccepted { last } => (APPEND_ACCEPTED, [last.0, 0, 0, 0]),
-        Body::AppendRefused { previous, hint } => (APPEND_REFUSED, [hint.term.0, hint.index.0, previous.0, 0]),
-        Body::Heartbeat { commit, round } => (HEARTBEAT, [commit.0, *round, 0, 0]),
-        Body::HeartbeatAnswer { round } => (HEARTBEAT_ANSWER, [*round, 0, 0, 0]),
-        Body::Sleep { last } => (SLEEP, [last.term.0, last.index.0, 0, 0]),
-        Body::Awake => (AWAKE, [0; 4]),
-        Body::ReadIndex { context } => (READ_INDEX, [*context, 0, 0, 0]),
-        Body::ReadIndexAnswer { context, index } => {
-            (READ_INDEX_ANSWER, [*context, index.unwrap_or_default().0, u64::from(index.is_some()), 0])
-        }
-        Body::PreVote { last } => (PRE_VOTE, [last.term.0, last.index.0, 0, 0]),
-        Body::PreVoteAnswer { granted } => (PRE_VOTE_ANSWER, [u64::from(*granted), 0, 0, 0]),
-        Body::Vote { last, transfer } => (VOTE, [last.term.0, last.index.0, u64::from(*transfer), 0]),
-        Body::VoteAnswer { granted } => (VOTE_ANSWER, [u64::from(*granted), 0, 0, 0]),
-        Body::Install(snapshot) => (INSTALL, [snapshot.id.term.0, snapshot.id.index.0, snapshot.handle, 0]),
-        Body::TimeoutNow => (TIMEOUT_NOW, [0; 4]),
+        Body::VoteAnswer { granted } => Sent::VoteAnswer(proto::VoteAnswer { granted }),
+        Body::Install(ref snapshot) => Sent::Install(proto::Install {
+            last_term: snapshot.id.term.0,
+            last_index: snapshot.id.index.0,
+            handle: snapshot.handle,
+            membership: Some(sent_membership(&snapshot.membership)),
+        }),
+        Body::TimeoutNow => Sent::TimeoutNow(proto::Empty {}),
+    }
+}
+
+fn sent_entry(entry: &Entry) -> proto::Entry {
+    let payload = match &entry.payload {
+        Payload::Command(command) => proto::Payload::Command(command.clone()),
+        Payload::Membership(membership) => proto::Payload::Membership(sent_membership(membership)),
+        Payload::Noop => proto::Payload::Noop(proto::Empty {}),
     };
-    let start = begin(number, out);
-    put_varints(&integers, out);
-    match body {
-        Body::Append { entries, .. } => entries.iter().for_each(|entry| put_entry(entry, out)),
-        Body::Install(snapshot) => put_membership(INSTALL_MEMBERSHIP, &snapshot.membership, out),
-        _ => {}
-    }
-    end(start, out);
+    proto::Entry { term: entry.id.term.0, index: entry.id.index.0, payload: Some(payload) }
 }
 
-fn put_entry(entry: &Entry, out: &mut Vec<u8>) {
-    let start = begin(APPEND_ENTRIES, out);
-    put_varints(&[entry.id.term.0, entry.id.index.0], out);
-    match &entry.payload {
-        Payload::Command(command) => put_bytes(COMMAND, command, out),
-        Payload::Membership(membership) => put_membership(MEMBERSHIP, membership, out),
-        Payload::Noop => put_bytes(NOOP, &[], out),
-    }
-    end(start, out);
-}
-
-fn put_membership(number: u32, membership: &Membership, out: &mut Vec<u8>) {
-    let start = begin(number, out);
-    for (number, replicas) in (1..).zip([&membership.voters, &membership.outgoing, &membership.learners]) {
-        for replica in replicas {
-            let start = begin(number, out);
-            put_varints(&[replica.node.0.into(), replica.incarnation.into()], out);
-            end(start, out);
-        }
-    }
-    end(start, out);
+fn sent_membership(Membership { voters, outgoing, learners }: &Membership) -> proto::Membership {
+    let sent = |id: &ReplicaId| proto::Replica { node: id.node.0, incarnation: id.incarnation };
+    let list = |ids: &[ReplicaId]| Vec::from_iter(ids.iter().map(sent));
+    proto::Membership { voters: list(voters), outgoing: list(outgoing), learners: list(learners) }
 }
 
 /// Reads the messages of a parcel.
 pub fn decode(parcel: &Bytes) -> Result<Vec<Message>> {
     let mut messages = Vec::with_capacity(USUAL_MESSAGES);
-    read_integers::<0>(parcel, |number, bytes| match number {
-        PARCEL_MESSAGES => push_within(RAFT_PARCEL_MESSAGES_MAX, &mut messages, read_message(bytes, parcel)?),
-        _ => Some(()),
+    read_integers::<0>(parcel, |number, bytes| {
+        if number == PARCEL_MESSAGES {
+            messages.push(read_message(parcel.slice_ref(bytes))?);
+        }
+        (messages.len() <= RAFT_PARCEL_MESSAGES_MAX).then_some(())
     })
     .ok_or_else(|| Error::new(SqlState::PROTOCOL_VIOLATION, "a message of raft cannot be read"))?;
     Ok(messages)
 }
 
-fn push_within<T>(max: usize, list: &mut Vec<T>, item: T) -> Option<()> {
-    (list.len() < max).then(|| list.push(item))
+fn read_message(bytes: Bytes) -> Option<Message> {
+    // The generated code bounds no list, and an entry of two bytes takes about a hundred in memory.
+    if bytes.len() > 2 * RAFT_APPEND_ENTRIES_MAX && count_entries(&bytes)? > RAFT_APPEND_ENTRIES_MAX {
+        return None;
+    }
+    let sent: proto::Message = prost::Message::decode(bytes).ok()?;
+    let from = ReplicaId { node: NodeId(sent.from_node), incarnation: sent.from_incarnation };
+    let to = ReplicaId { node: NodeId(sent.to_node), incarnation: sent.to_incarnation };
+    let body = read_body(sent.body?)?;
+    Some(Message { group: GroupId(sent.group), from, to, term: Term(sent.term), body }).filter(Message::is_sound)
 }
 
-fn replica(node: u64, incarnation: u64) -> Option<ReplicaId> {
-    Some(ReplicaId { node: NodeId(node.try_into().ok()?), incarnation: incarnation.try_into().ok()? })
-}
-
-fn read_message(bytes: &[u8], parcel: &Bytes) -> Option<Message> {
-    let mut body = None;
-    let [group, from_node, from_incarnation, to_node, to_incarnation, term] =
-        read_integers::<6>(bytes, |number, bytes| {
-            if (APPEND..=TIMEOUT_NOW).contains(&number) {
-                body = Some(read_body(number, bytes, parcel)?);
-            }
-            Some(())
-        })?;
-    let (from, to) = (replica(from_node, from_incarnation)?, replica(to_node, to_incarnation)?);
-    Some(Message { group: GroupId(group), from, to, term: Term(term), body: body? }).filter(Message::is_sound)
-}
-
-fn read_body(kind: u32, bytes: &[u8], parcel: &Bytes) -> Option<Body> {
-    let (mut entries, mut membership) = (Vec::new(), None);
-    let [first, second, third, fourth] = read_integers::<4>(bytes, |number, bytes| {
-        match (kind, number) {
-            (APPEND, APPEND_ENTRIES) => push_within(RAFT_APPEND_ENTRIES_MAX, &mut entries, read_entry(bytes, parcel)?)?,
-            (INSTALL, INSTALL_MEMBERSHIP) => membership = Some(read_membership(bytes)?),
-            _ => {}
-        }
+fn count_entries(message: &[u8]) -> Option<usize> {
+    let mut count = 0;
+    let mut count_entry = |number: u32, _: &[u8]| {
+        count += usize::from(number == APPEND_ENTRIES);
         Some(())
+    };
+    read_integers::<0>(message, |number, body| match number {
+        MESSAGE_APPEND => read_integers::<0>(body, &mut count_entry).map(drop),
+        _ => Some(()),
     })?;
-    let id = EntryId::new(first, second);
-    Some(match kind {
-        APPEND => Body::Append { previous: id, commit: Index(third), everywhere: Index(fourth), entries },
-        APPEND_ACCEPTED => Body::AppendAccepted { last: Index(first) },
-        APPEND_REFUSED => Body::AppendRefused { hint: id, previous: Index(third) },
-        HEARTBEAT => Body::Heartbeat { commit: Index(first), round: second },
-        HEARTBEAT_ANSWER => Body::HeartbeatAnswer { round: first },
-        SLEEP => Body::Sleep { last: id },
-        AWAKE => Body::Awake,
-        READ_INDEX => Body::ReadIndex { context: first },
-        READ_INDEX_ANSWER => Body::ReadIndexAnswer { context: first, index: (third != 0).then_some(Index(second)) },
-        PRE_VOTE => Body::PreVote { last: id },
-        PRE_VOTE_ANSWER => Body::PreVoteAnswer { granted: first != 0 },
-        VOTE => Body::Vote { last: id, transfer: third != 0 },
-        VOTE_ANSWER => Body::VoteAnswer { granted: first != 0 },
-        INSTALL => Body::Install(Box::new(Snapshot { id, handle: third, membership: membership? })),
-        TIMEOUT_NOW => Body::TimeoutNow,
-        _ => return None,
+    Some(count)
+}
+
+fn read_body(body: Sent) -> Option<Body> {
+    Some(match body {
+        Sent::Append(append) => Body::Append {
+            previous: EntryId::new(append.previous_term, append.previous_index),
+            commit: Index(append.commit),
+            everywhere: Index(append.everywhere),
+            entries: append.entries.into_iter().map(read_entry).collect::<Option<_>>()?,
+        },
+        Sent::AppendAccepted(accepted) => Body::AppendAccepted { last: Index(accepted.last_index) },
+        Sent::AppendRefused(refused) => Body::AppendRefused {
+            previous: Index(refused.previous_index),
+            hint: EntryId::new(refused.hint_term, refused.hint_index),
+        },
+        Sent::Heartbeat(beat) => Body::Heartbeat { commit: Index(beat.commit), round: beat.round },
+        Sent::HeartbeatAnswer(answer) => Body::HeartbeatAnswer { round: answer.round },
+        Sent::Sleep(last) => Body::Sleep { last: EntryId::new(last.term, last.index) },
+        Sent::Awake(_) => Body::Awake,
+        Sent::ReadIndex(read) => Body::ReadIndex { context: read.context },
+        Sent::ReadIndexAnswer(answer) => {
+            Body::ReadIndexAnswer { context: answer.context, index: answer.has_index.then_some(Index(answer.index)) }
+        }
+        Sent::PreVote(last) => Body::PreVote { last: EntryId::new(last.term, last.index) },
+        Sent::PreVoteAnswer(answer) => Body::PreVoteAnswer { granted: answer.granted },
+        Sent::Vote(vote) => Body::Vote { last: EntryId::new(vote.last_term, vote.last_index), transfer: vote.transfer },
+        Sent::VoteAnswer(answer) => Body::VoteAnswer { granted: answer.granted },
+        Sent::Install(install) => Body::Install(Box::new(Snapshot {
+            id: EntryId::new(install.last_term, install.last_index),
+            handle: install.handle,
+            membership: read_membership(install.membership?)?,
+        })),
+        Sent::TimeoutNow(_) => Body::TimeoutNow,
     })
 }
 
-fn read_entry(bytes: &[u8], parcel: &Bytes) -> Option<Entry> {
-    let mut payload = None;
-    let [term, index] = read_integers::<2>(bytes, |number, bytes| {
-        match number {
-            COMMAND if bytes.len() > RAFT_COMMAND_BYTES_MAX => return None,
-            COMMAND => payload = Some(Payload::Command(parcel.slice_ref(bytes))),
-            MEMBERSHIP => payload = Some(Payload::Membership(read_membership(bytes)?)),
-            NOOP => payload = Some(Payload::Noop),
-            _ => {}
-        }
-        Some(())
-    })?;
-    Some(Entry { id: EntryId::new(term, index), payload: payload? })
+fn read_entry(entry: proto::Entry) -> Option<Entry> {
+    let payload = match entry.payload? {
+        proto::Payload::Command(command) if command.len() > RAFT_COMMAND_BYTES_MAX => return None,
+        proto::Payload::Command(command) => Payload::Command(command),
+        proto::Payload::Membership(membership) => Payload::Membership(read_membership(membership)?),
+        proto::Payload::Noop(_) => Payload::Noop,
+    };
+    Some(Entry { id: EntryId::new(entry.term, entry.index), payload })
 }
 
-fn read_membership(bytes: &[u8]) -> Option<Arc<Membership>> {
-    let mut lists: [Vec<ReplicaId>; 3] = Default::default();
-    read_integers::<0>(bytes, |number, bytes| {
-        let Some(list) = lists.get_mut(number as usize - 1) else { return Some(()) };
-        let [node, incarnation] = read_integers::<2>(bytes, |_, _| Some(()))?;
-        push_within(RAFT_REPLICAS_MAX, list, replica(node, incarnation)?)
-    })?;
-    let [voters, outgoing, learners] = lists;
-    Some(Membership { voters, outgoing, learners }).filter(Membership::is_sound).map(Arc::new)
+fn read_membership(sent: proto::Membership) -> Option<Arc<Membership>> {
+    let id = |sent: &proto::Replica| ReplicaId { node: NodeId(sent.node), incarnation: sent.incarnation };
+    let list = |sent: &[proto::Replica]| (sent.len() <= RAFT_REPLICAS_MAX).then(|| Vec::from_iter(sent.iter().map(id)));
+    let membership =
+        Membership { voters: list(&sent.voters)?, outgoing: list(&sent.outgoing)?, learners: list(&sent.learners)? };
+    membership.is_sound().then(|| Arc::new(membership))
 }

@@ -202,6 +202,16 @@ fn an_append_keeps_its_bytes_and_its_command_is_not_copied() {
 }
 
 #[test]
+fn the_padded_lengths_of_release_0_4_are_read() {
+    let head = b"\x12\xA6\x81\x80\x00\x08\x01\x10\x02\x18\x03\x20\x04\x28\x05\x30\x06";
+    let append_and_entry =
+        b"\x3A\x95\x81\x80\x00\x08\x01\x10\x02\x18\x03\x20\x04\x2A\x88\x81\x80\x00\x08\x01\x10\x03\x1A\x81\x01";
+    let command = Bytes::from(vec![7; 129]);
+    let parcel = Bytes::from([&head[..], &append_and_entry[..], &command[..]].concat());
+    assert_eq!(decode(&parcel).unwrap(), [with_body(append(vec![Payload::Command(command)]))]);
+}
+
+#[test]
 fn entries_and_messages_are_bounded() {
     let is_read = |bytes: Bytes| decode(&bytes).is_ok();
     for excess in [0, 1] {
