@@ -1,8 +1,8 @@
 //! Calls, fragments and their replies as the `Envelope` of `proto/tablet.proto`.
 //!
-//! Values are encoded and decoded directly, without generated types in between. `field.rs` maps Rust's types to protobuf's,
-//! `types.rs` numbers the fields of each struct, and `calls.rs` does so for the call tables. A test derives the schema from these
-//! and compares it with the `.proto` file.
+//! Values are encoded and decoded directly. Generated types would need a conversion for each call, which is more code than these
+//! tables, and a copy of each row. `field.rs` maps Rust's types to protobuf's, `types.rs` numbers the fields of each struct, and
+//! `calls.rs` does so for the call tables. A test derives the schema from these and compares it with the `.proto` file.
 //!
 //! Invariant: no message contains itself, so the schema bounds the depth. What nests freely is embedded, and bounded by [`Reader`].
 
