@@ -29,11 +29,11 @@ CLEAN_BUILDS = {
     "release": ["build", "--release"],
     "tests": ["test", "--workspace", "--profile", "checked", "--no-run"],
 }
-SCENARIO = ["test", "-p", "distdb-sim", "--lib", "cluster::roles_tests"]
+SCENARIO = ["test", "-p", "distdb-sim", "--lib", "cluster::baseline_tests"]
 ABOVE_SQL = {"distdb_coordinator", "distdb", "distdb_sim"}
 # The file that an edit changes, and the crates that may be compiled because of it. `None` permits all.
 EDITS: dict[str, tuple[str, set[str] | None]] = {
-    "scenario": ("tests/sim/cluster/roles_tests.rs", {"distdb_sim"}),
+    "scenario": ("tests/sim/cluster/baseline_tests.rs", {"distdb_sim"}),
     "coordinator": ("src/coordinator/session/run.rs", ABOVE_SQL),
     "sql": ("src/sql/prepare.rs", ABOVE_SQL | {"distdb_sql"}),
     "base": ("src/base/varint.rs", None),

@@ -1,14 +1,18 @@
 #!/usr/bin/env python3
 """Upgrades a cluster of three nodes one by one under writes, and reads back every acknowledged row.
 
-    tests/upgrade.py OLD_DISTDB NEW_DISTDB [--same-features] [--first-port 14000] [--keep]
+    tests/upgrade.py OLD_DISTDB NEW_DISTDB [--same-features | --too-old] [--first-port 14000] [--keep]
 
-The old build must have format 2 or later. The script needs psql, and takes 30 ports on 127.0.0.1. Exit status 0: the mixed
+The old build must be release 0.4 or later. The script needs psql, and takes 30 ports on 127.0.0.1. Exit status 0: the mixed
 cluster served writes at every step, one node could go back, new features were enabled only at the end, the old build was
 refused afterwards, and no row was lost. With --same-features, the old build must instead still serve afterwards.
+
+With --too-old, the old build is release 0.2 or 0.3. One new node among old ones must then refuse to serve, say why, leave its
+files alone and go back. After a stop of all nodes, two new ones must serve, and refuse the third until it is upgraded too.
 """
 
 import argparse
+import hashlib
 import json
 import shutil
 import subprocess
@@ -16,6 +20,7 @@ import sys
 import tempfile
 import threading
 import time
+import urllib.error
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
@@ -24,6 +29,8 @@ from typing import Any
 # Far more than anything should take: a slow machine is no failure.
 TIMEOUT_S = 180
 TABLES = {"of_raft": "raft", "of_leader": "leader", "of_multi": "multi"}
+# The last feature of release 0.4.
+LAST_OF_BASELINE = "row_expiry"
 
 
 class Failure(Exception):
@@ -88,14 +95,32 @@ class Node:
     def is_healthy(self) -> bool:
         return self.get("/ready") is not None and (self.get("/health") or {}).get("status") == "ok"
 
+    def reason(self) -> str:
+        """Why the node says that it is not ready."""
+        try:
+            urllib.request.urlopen(f"http://127.0.0.1:{self.http_port}/ready", timeout=10).close()
+        except urllib.error.HTTPError as refusal:
+            return str(json.load(refusal).get("reason", ""))
+        except OSError:
+            pass
+        return ""
+
+    def files(self) -> dict[Path, str]:
+        """The digest of each file in the data directory, apart from the lock."""
+        paths = (path for path in (self.folder / self.name).rglob("*") if path.is_file() and path.name != "LOCK")
+        return {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in paths}
+
     def features(self) -> set[str]:
         return set((self.get("/cluster") or {}).get("features", []))
 
-    def sql(self, statement: str) -> str | None:
-        """What the statement returns, or None if it fails."""
+    def psql(self, statement: str) -> subprocess.CompletedProcess[str]:
         url = f"postgresql://distdb@127.0.0.1:{self.pg_port}/distdb"
         command = ["psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-c", statement, url]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+
+    def sql(self, statement: str) -> str | None:
+        """What the statement returns, or None if it fails."""
+        done = self.psql(statement)
         return done.stdout if done.returncode == 0 else None
 
 
@@ -163,7 +188,7 @@ class Cluster:
             subprocess.run([binary, *setting, *port], check=True, capture_output=True)
 
     def check_row_order(self, node: Node) -> None:
-        """Older builds compare the jsonb fields of anonymous rows as text, so a new node must not leave that to them."""
+        """Every build compares the jsonb fields of anonymous rows alike, in its part of a query."""
         self.insist(node, "CREATE TABLE IF NOT EXISTS docs (k int PRIMARY KEY, doc jsonb)")
         self.insist(node, "INSERT INTO docs SELECT i, i::text::jsonb FROM generate_series(1, 200) i ON CONFLICT DO NOTHING")
         for query, expected in [
@@ -213,17 +238,7 @@ class Cluster:
         )
 
 
-def accepted_recent_sql(node: Node) -> list[bool]:
-    """Whether each of some statements runs that an old node could not store or evaluate."""
-    statements = [
-        "CREATE TABLE excluding (a int, EXCLUDE (a WITH =))",
-        "CREATE VIEW hexadecimal AS SELECT 0x10",
-        "SELECT count(uuidv7()) FROM of_raft",
-    ]
-    return [node.sql(statement) is not None for statement in statements]
-
-
-# What the features change_streams and row_expiry store. Each can be repeated after an unknown outcome.
+# What change streams and row expiry store. Each can be repeated after an unknown outcome.
 STREAM_STATEMENTS = [
     "SELECT pg_create_logical_replication_slot('s' || md5(random()::text), 'pgoutput')",
     "DROP PUBLICATION IF EXISTS feed; CREATE PUBLICATION feed FOR TABLE of_raft",
@@ -234,8 +249,10 @@ STREAM_STATEMENTS = [
 MESSAGE = "SELECT pg_logical_emit_message(true, 'upgrade', 'done')"
 
 
-def check_streams(cluster: Cluster) -> None:
+def check_features(cluster: Cluster) -> None:
+    """An upgraded cluster stores long values apart, and has change streams."""
     first, second, _ = cluster.nodes
+    wait_until("storing long values apart", lambda: not cluster.logs_long_values_again())
     for statement in STREAM_STATEMENTS:
         cluster.insist(first, statement)
     cluster.insist(second, MESSAGE)
@@ -248,19 +265,12 @@ def upgrade(cluster: Cluster, old: str, new: str, has_same_features: bool) -> No
     first, second, third = cluster.nodes
     cluster.bootstrap(old)
     before = first.features()
+    check(LAST_OF_BASELINE in before, "the old build is from before release 0.4: pass --too-old")
     for node, binary in [(first, new), (second, new), (second, old), (third, new)]:
         cluster.restart(node, binary)
         check(first.features() == before, "a feature was enabled beside an old node")
-        if "application_sql" in before:
-            cluster.check_row_order(first)
-            cluster.check_long_values()
-    if "recent_sql" in before and "long_values" not in before:
-        check(cluster.logs_long_values_again(), "rows were split beside an old node")
-    if "recent_sql" not in before:
-        check(not any(accepted_recent_sql(first)), "newer SQL was accepted beside an old node")
-    if "change_streams" not in before:
-        for statement in STREAM_STATEMENTS:
-            check(first.sql(statement) is None, f"{statement} was accepted beside an old node")
+        cluster.check_row_order(first)
+        cluster.check_long_values()
     if "exact_changes" not in before:
         check(first.sql(MESSAGE) is None, "a change journal was stored beside an old node")
     subprocess.run([new, "node", "list", "--http-port", str(first.http_port)], check=True)
@@ -279,9 +289,7 @@ def check_new_features(cluster: Cluster, old: str, before: set[str]) -> None:
     first, _, third = cluster.nodes
     wait_until("enabling the features", lambda: all(node.features() > before for node in cluster.nodes))
     print("enabled:", ", ".join(sorted(first.features() - before)))
-    check(all(accepted_recent_sql(first)), "newer SQL was refused after the upgrade")
-    wait_until("storing long values apart", lambda: not cluster.logs_long_values_again())
-    check_streams(cluster)
+    check_features(cluster)
 
     third.stop()
     third.start(old)
@@ -291,17 +299,66 @@ def check_new_features(cluster: Cluster, old: str, before: set[str]) -> None:
     check(third.sql("SELECT count(*) FROM of_raft") is None, "the old build serves after the upgrade")
 
 
+def upgrade_too_old(cluster: Cluster, old: str, new: str) -> None:
+    first, second, third = cluster.nodes
+    cluster.bootstrap(old)
+    check(LAST_OF_BASELINE not in first.features(), "the old build is not too old")
+    check_lone_new_node(cluster, new)
+    cluster.restart(first, old)
+
+    print("all nodes stop, and two start with the new build", flush=True)
+    for node in cluster.nodes:
+        node.stop()
+    for node, binary in [(first, new), (second, new), (third, old)]:
+        node.start(binary)
+    wait_until("enabling the baseline", lambda: all(LAST_OF_BASELINE in node.features() for node in (first, second)))
+    for writer in cluster.writers[:2]:
+        writer.wait_for_more()
+    wait_until("refusing the old build", lambda: f'node "{third.name}" is too old' in third.log.read_text())
+    check(third.sql("SELECT count(*) FROM of_raft") is None, "the old build serves after the upgrade")
+    cluster.restart(third, new)
+    check_features(cluster)
+
+    first.stop()
+    first.start(old)
+    wait_until("refusing the upgraded directory", lambda: "has format" in first.log.read_text())
+    cluster.restart(first, new)
+    cluster.check_rows()
+
+
+def check_lone_new_node(cluster: Cluster, new: str) -> None:
+    """The first node gets the new build while the others are too old for it."""
+    first = cluster.nodes[0]
+    print(f"{first.name} alone starts with {new}", flush=True)
+    first.stop()
+    before = first.files()
+    first.start(new)
+    wait_until("the refusal to serve", lambda: "older release: node2, node3" in first.reason())
+    ways = "to release 0.4 first, or stop all its nodes"
+    for place, text in [("/ready", first.reason()), ("the log", first.log.read_text()), ("psql", first.psql("SELECT").stderr)]:
+        check(ways in text, f"{place} does not say how to upgrade")
+    for writer in cluster.writers[1:]:
+        writer.wait_for_more()
+    first.stop()
+    check(first.files() == before, "the new build has changed the data directory")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("old")
     parser.add_argument("new")
-    parser.add_argument("--same-features", action="store_true", help="the new build adds no cluster feature")
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument("--same-features", action="store_true", help="the new build adds no cluster feature")
+    kind.add_argument("--too-old", action="store_true", help="the old build is release 0.2 or 0.3")
     parser.add_argument("--first-port", type=int, default=14000)
     parser.add_argument("--keep", action="store_true", help="keep the data and the logs")
     arguments = parser.parse_args()
     cluster = Cluster(Path(tempfile.mkdtemp(prefix="distdb-upgrade-")), arguments.first_port)
     try:
-        upgrade(cluster, arguments.old, arguments.new, arguments.same_features)
+        if arguments.too_old:
+            upgrade_too_old(cluster, arguments.old, arguments.new)
+        else:
+            upgrade(cluster, arguments.old, arguments.new, arguments.same_features)
     except (Failure, subprocess.SubprocessError) as failure:
         print(f"FAILED: {failure}; the logs are in {cluster.folder}", file=sys.stderr)
         return 1

@@ -32,6 +32,8 @@ pub enum Stage {
     /// Its cores read their logs.
     #[default]
     Opening,
+    /// Its cluster is from before release 0.4, and too few nodes are upgraded. The text says which, and what to do.
+    AwaitingUpgrade(String),
     /// It looks for the others of its cluster, which are these.
     Meeting(String),
     /// It asks these nodes to take it into their cluster.
@@ -46,7 +48,7 @@ impl Stage {
     /// This core, if it can be asked.
     fn shard(&self) -> Option<&Shard> {
         match self {
-            Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) => None,
+            Stage::Opening | Stage::AwaitingUpgrade(_) | Stage::Meeting(_) | Stage::Joining(_) => None,
             Stage::Waiting(shard) | Stage::Stopping(shard) => Some(shard),
             Stage::Serving(coordinator) => Some(coordinator.shard()),
         }
@@ -64,7 +66,9 @@ impl Stage {
         match self {
             Stage::Waiting(shard) => metrics::collect(shard).await,
             Stage::Serving(coordinator) => metrics::collect(coordinator.shard()).await,
-            Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) | Stage::Stopping(_) => Vec::new(),
+            Stage::Opening | Stage::AwaitingUpgrade(_) | Stage::Meeting(_) | Stage::Joining(_) | Stage::Stopping(_) => {
+                Vec::new()
+            }
         }
     }
 
@@ -82,6 +86,7 @@ impl Stage {
     pub fn describe(&self) -> String {
         match self {
             Stage::Opening => "the node is replaying its write-ahead log".into(),
+            Stage::AwaitingUpgrade(reason) => reason.clone(),
             Stage::Meeting(nodes) => format!("waiting for all nodes of the cluster: {nodes}"),
             Stage::Joining(nodes) => format!("waiting to join the cluster of {nodes}"),
             Stage::Waiting(shard) => manage::awaited(shard),
@@ -99,9 +104,12 @@ impl Stage {
                 manage::check_majorities(coordinator.shard(), &self.statuses().await).await
             }
             Stage::Serving(_) => check_room(&self.statuses().await),
-            Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) | Stage::Waiting(_) | Stage::Stopping(_) => {
-                Err(self.describe())
-            }
+            Stage::Opening
+            | Stage::AwaitingUpgrade(_)
+            | Stage::Meeting(_)
+            | Stage::Joining(_)
+            | Stage::Waiting(_)
+            | Stage::Stopping(_) => Err(self.describe()),
         }
     }
 }

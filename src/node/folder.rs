@@ -9,6 +9,7 @@
 //!
 //! A folder of an older format is labelled with the current one before anything else in it changes, so that the version that wrote
 //! it refuses it from then on. A member may go back during a rolling upgrade, so the features in its topology guard it instead.
+//! Only a member from before release 0.4 gets the current format, when it adopts the baseline (`cluster/baseline.rs`).
 
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},

@@ -197,6 +197,7 @@ impl Node {
         crate::config::time_zones::load();
         let (lock, identity) = folder::open(&config)?;
         layout::check(&config, &identity)?;
+        let identity = cluster::baseline::ensure(&config, identity)?;
         let (lock, mut identity) = (Arc::new(lock), folder::upgrade(&config.data_dir, identity)?);
         if layout::is_changing(&config, &identity) {
             if identity.is_migrating {

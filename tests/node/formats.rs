@@ -136,9 +136,8 @@ fn exercise(name: &str) {
     inspect_and_scrub(folder.path(), &expected);
     for member in &expected.nodes {
         let label = label(&folder.path().join(&member.data));
-        let is_as_member = label.contains("is_member = true") && !name.starts_with("3-");
-        let format = if is_as_member { "format = 2" } else { "format = 3" };
-        assert!(label.contains(format) && !label.contains("is_migrating"), "{name}: {label}");
+        // The clusters are from before release 0.4, so their members get the current format too.
+        assert!(label.contains("format = 3") && !label.contains("is_migrating"), "{name}: {label}");
     }
     if let [member] = &expected.nodes[..]
         && !member.flags.iter().any(|flag| flag == "--join")

@@ -7,7 +7,6 @@ use super::{Acl, Catalog, Database, ObjectKind, Policy, Privileges, Table, descr
 use crate::{
     base::{
         ids::{ColumnId, DatabaseId, RoleId, SchemaId, TableId},
-        modes::is_default,
         sqlstate::SqlState,
         types::DeclaredType,
     },
@@ -311,11 +310,6 @@ impl Catalog {
         self.put_security(Security { acl: Some(acl), ..self.security_of(object) });
     }
 
-    /// Whether a built-in function has privileges of its own. Builds without `Feature::ObjectLocks` would ignore them.
-    pub fn has_secured_functions(&self) -> bool {
-        self.databases().any(|database| !database.secured_functions.is_empty())
-    }
-
     /// The object that has the privileges of a built-in function; `None` if they were never changed. Most databases have no such
     /// function, so the key is made only on demand.
     pub fn secured_function(&self, database: DatabaseId, key: impl FnOnce() -> String) -> Option<Object> {
@@ -485,12 +479,5 @@ impl Catalog {
     pub fn policies(&self) -> impl Iterator<Item = (&Table, &Policy)> {
         let tables = self.tables_to_back_up();
         tables.flat_map(|table| table.row_security.policies.iter().map(move |policy| (&**table, policy)))
-    }
-
-    /// Whether it has something that builds without `Feature::RowSecurity` would ignore.
-    pub fn needs_row_security(&self) -> bool {
-        self.tables().any(|table| !is_default(&table.row_security))
-            || self.secured_objects().any(|security| !security.columns.is_empty())
-            || self.roles.iter().any(|role| role.bypasses_row_security)
     }
 }

@@ -4,7 +4,7 @@
 //! a move is turned around, and its new replica goes only once the old one is a full member again.
 
 use super::{
-    Feature, JobId, Place, Seat, Tablet, Topology,
+    JobId, Place, Seat, Tablet, Topology,
     jobs::{incoming_replica, replica_job_id},
 };
 use crate::{
@@ -18,7 +18,6 @@ const PAUSE_SECONDS: u64 = 600;
 
 /// Fails with 42704 if a job of the topology is not running, and with 55000 if it must go on. Other jobs pass.
 pub fn check(topology: &Topology, job: JobId) -> Result<()> {
-    topology.require(Feature::PlacementRules)?;
     let running = |id: TabletId, has_job: &dyn Fn(&Tablet) -> bool| {
         topology.tablets.get(&id).filter(|tablet| has_job(tablet)).ok_or_else(|| job.not_running())
     };
@@ -186,8 +185,6 @@ mod tests {
             let error = check(&after(&changes), job).unwrap_err();
             assert!(error.state().as_str() == "55000" && error.message().contains(reason), "{error}");
         }
-        let upgrading = Topology { features: Default::default(), ..after(&[moving()]) };
-        assert_eq!(check(&upgrading, MOVE).unwrap_err().state().as_str(), "0A000");
     }
 
     #[test]

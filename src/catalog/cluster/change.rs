@@ -42,9 +42,9 @@ pub enum Change {
     Replace { name: String, until: u64 },
     /// These replicas have forgotten what they had acknowledged. Each gives way to an empty one on the same core.
     Renew(Vec<(TabletId, Place)>),
-    /// Lost tablets continue without their lost replicas. Needs the feature `tablet_recovery`.
+    /// Lost tablets continue without their lost replicas.
     Rebuild(Vec<super::rebuild::Rebuild>),
-    /// A transaction joins [`Topology::rollbacks`]. Needs the same feature.
+    /// A transaction joins [`Topology::rollbacks`].
     NoteRollback { transaction: crate::base::ids::TransactionId, participants: Vec<TabletId> },
     /// An operator has dealt with those.
     DismissRollbacks,
@@ -76,7 +76,7 @@ pub enum Change {
     Transfer { tablet: TabletId, from: NodeId, to: NodeId },
     /// Balancing may move all replicas again, and resumes if it is paused.
     Unpin,
-    /// Takes a job back, and pauses balancing. This change and the next need the feature `placement_rules`.
+    /// Takes a job back, and pauses balancing.
     Cancel(super::JobId),
     /// Balancing resumes if its pause is over.
     ExpirePause,
@@ -84,7 +84,7 @@ pub enum Change {
     Resize { node: NodeId, cores: u16, draining: u16 },
     /// Changes of leader-follower tablets, each with the epoch that it was planned in. Outdated ones do nothing.
     Leadership(Vec<(TabletId, u64, super::failover::Action)>),
-    /// Needs the feature `change_streams`.
+    /// A change of the history that replication slots hold.
     Slots(super::slots::HoldChange),
 }
 
@@ -264,8 +264,7 @@ impl Topology {
         let number = (self.next_node..).take(Timestamp::NODES_MAX as usize).find(is_free);
         let number = number.ok_or_else(|| refused("the cluster has as many nodes as it can", "Remove one first."))?;
         self.next_node = number + 1;
-        let zone = member.zone.filter(|_| self.is_enabled(super::Feature::PlacementRules));
-        self.members.insert(NodeId(number), Member { is_replacement, zone, ..member.clone() });
+        self.members.insert(NodeId(number), Member { is_replacement, ..member.clone() });
         Ok(())
     }
 

@@ -50,7 +50,6 @@ impl Topology {
             _ => format!("{} cores", cores.join(", ")),
         };
         let reads = if self.settings.reads == Reads::Lease { ", read by lease" } else { "" };
-        // An older release would begin with other tablets, and so must not agree.
         let tablets = if self.settings.starts_compact { ", one partition per core" } else { "" };
         format!("{} with {cores} and {} copies{reads}{tablets}", self.list(), self.copies)
     }
@@ -72,10 +71,6 @@ impl Topology {
             });
         }
         begun.features = begun.common_features();
-        if !begun.is_enabled(super::Feature::PlacementRules) {
-            // A founder of an older release begins without it, and all must begin alike.
-            begun.settings.hot_spot_interval = None;
-        }
         zones::place_founders(&mut begun);
         // Nodes that have seen other zones have chosen other voters, and must not take each other for one cluster.
         let zone = |member: &Member| member.zone.map(|zone| format!("@{zone}")).unwrap_or_default();
@@ -141,7 +136,10 @@ pub(super) fn other_folder(name: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ids::TabletId;
+    use crate::base::{
+        features::{BASELINE, Features},
+        ids::TabletId,
+    };
 
     const FOLDERS: [u64; 3] = [100, 200, 300];
 
@@ -194,8 +192,9 @@ mod tests {
         assert_eq!(late.unwrap().as_ref(), Some(&begun));
         let other = first.begin(&met([(2, waiting(200)), (3, waiting(301))])).unwrap().unwrap();
         assert_ne!(other.id, begun.id);
-        let mixed = first.begin(&met([(2, waiting(200)), (3, Met { build: Build::default(), ..waiting(300) })]));
-        assert!(mixed.unwrap().unwrap().features.is_empty() && !begun.features.is_empty());
+        let build = Build { features: BASELINE, ..Build::current() };
+        let mixed = first.begin(&met([(2, waiting(200)), (3, Met { build, ..waiting(300) })]));
+        assert_eq!((mixed.unwrap().unwrap().features, begun.features), (BASELINE, Features::supported()));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! the cluster: the members lie on a ring, and a node's neighbours are 1, r and r² places away in both directions, where r³ is
 //! about the number of members. News then reaches every node in few steps: 6 for 100 nodes.
 
-use super::{Feature, Topology};
+use super::Topology;
 use crate::base::{ids::NodeId, limits::LINKS_PER_PEER_MAX};
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ use std::collections::BTreeSet;
 const FULL_MESH_MAX: usize = 7;
 
 impl Topology {
-    /// Whether nodes talk only to their neighbours. An older node expects to hear from all, so this needs the feature.
+    /// Whether nodes talk only to their neighbours.
     pub fn is_sparse(&self) -> bool {
-        self.members.len() > FULL_MESH_MAX && self.is_enabled(Feature::BatchedCalls)
+        self.members.len() > FULL_MESH_MAX
     }
 
     /// The nodes that a member pings and exchanges snapshot reports with. The relation is symmetric.

@@ -46,7 +46,7 @@ mod weigh;
 mod zone_tests;
 pub mod zones;
 
-pub use crate::base::{features::Feature, ids::Seat};
+pub use crate::base::ids::Seat;
 pub use change::{Change, Newcomer};
 pub use founding::Met;
 pub use jobs::{Job, JobId, incoming_replica, jobs, jobs_with_ids};
@@ -146,7 +146,7 @@ pub struct Member {
     /// The name that it advertises, which is resolved again when it does not answer at `host`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hostname: Option<String>,
-    /// Its `--zone`, with the feature `placement_rules`.
+    /// Its `--zone`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub zone: Option<Zone>,
     /// Its data folder is lost. It is never contacted again, and is listed only until its replicas are rebuilt.

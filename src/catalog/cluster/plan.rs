@@ -8,7 +8,7 @@
 //! its leaders. Each pool is balanced by itself, so a load on any one table is even. A replica moves only if that makes things better
 //! for good, so nothing moves for ever; a node that joins n others thus gets one of n + 1 replicas. `weigh.rs` adds measurements.
 
-use super::{Change, Feature, Mode, Place, Pool, Seat, SpreadChange, Tablet, Topology, leaders, tablet_count, zones};
+use super::{Change, Mode, Place, Pool, Seat, SpreadChange, Tablet, Topology, leaders, tablet_count, zones};
 use crate::base::{
     ids::{NodeId, ShardId, TabletId},
     limits::REPLICAS_PER_CORE_MAX,
@@ -227,7 +227,7 @@ impl Load {
             return self.reshape(topology);
         }
         // A ring gets its tablets together with its arcs.
-        if self.pool.is_ring || !topology.is_enabled(Feature::PlacementRules) {
+        if self.pool.is_ring {
             return None;
         }
         let seats = zones::leader_seats(topology, self.pool, topology.usable_seats());

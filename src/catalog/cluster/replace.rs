@@ -4,16 +4,12 @@
 //! node that was removed. Its successor joins under the old name with a new number, and so has none of its votes or timestamps.
 
 use super::{
-    Feature, Member, Mode, Place, Tablet, Topology,
+    Member, Mode, Place, Tablet, Topology,
     change::{no_member, refused},
     failover::Action,
-    upgrade::not_enabled,
 };
 use crate::{
-    base::{
-        features::Features,
-        ids::{NodeId, TabletId},
-    },
+    base::ids::{NodeId, TabletId},
     error::Result,
 };
 
@@ -28,7 +24,6 @@ impl Topology {
             *self.replacements.get_mut(name).ok_or_else(|| no_member(&format!("\"{name}\"")))? = until;
             return Ok(());
         };
-        self.check_replaceable(name, |_, member| member.build.features)?;
         if self.live_members().count() < 2 {
             return Err(refused(format!("\"{name}\" is the only node of the cluster"), "Restore it from a backup."));
         }
@@ -39,18 +34,6 @@ impl Topology {
         });
         self.replacements.insert(name.to_owned(), until);
         Ok(())
-    }
-
-    /// Fails with 0A000 if a node lacks the feature, except for the one to be replaced, which cannot be upgraded.
-    pub fn check_replaceable(&self, name: &str, supported: impl Fn(NodeId, &Member) -> Features) -> Result<()> {
-        let lacks =
-            |node, member: &Member| member.name != name && !supported(node, member).contains(Feature::NodeReplacement);
-        let outdated = self.live_members().filter(|(node, member)| lacks(*node, member));
-        let outdated: Vec<&str> = outdated.map(|(_, member)| member.name.as_str()).collect();
-        match self.is_enabled(Feature::NodeReplacement) || outdated.is_empty() {
-            true => Ok(()),
-            false => Err(not_enabled(Feature::NodeReplacement, &outdated)),
-        }
     }
 
     /// The members that have not been declared lost.
@@ -92,10 +75,7 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        base::{features::Build, sqlstate::SqlState},
-        cluster::{Change, Newcomer, jobs, plan},
-    };
+    use crate::cluster::{Change, Newcomer, jobs, plan};
     use std::collections::BTreeSet;
 
     fn member(name: &str, folder: u64) -> Member {
@@ -129,13 +109,5 @@ mod tests {
         assert!(join(&joined, member("c", 5), 0).is_err());
         let next = plan(&joined, &BTreeSet::new(), &BTreeSet::new());
         assert!(matches!(next, Some(Change::Move { from, to, .. }) if (from.node, to.node) == (NodeId(3), NodeId(4))));
-    }
-
-    #[test]
-    fn only_the_lost_node_may_have_an_old_build() {
-        let old = Member { build: Build::default(), ..member("c", 3) };
-        let mixed = Topology::first(vec![member("a", 1), member("b", 2), old], [TabletId(1)], 3);
-        assert_eq!(replace(&mixed, "b").unwrap_err().state(), SqlState::FEATURE_NOT_SUPPORTED);
-        assert!(replace(&mixed, "c").unwrap().common_features().contains(Feature::NodeReplacement));
     }
 }

@@ -54,7 +54,7 @@ impl Topology {
     /// data may have been restored under another name.
     pub fn restored(&self, stored: Topology) -> Topology {
         match stored.is_replicated() {
-            true => stored,
+            true => stored.with_baseline(),
             false => Topology { version: stored.version, settings: stored.settings, ..self.clone() },
         }
     }

@@ -4,7 +4,7 @@
 //! That happens once for each change, so it never undoes a split by load, a failover or an operator's choice in between. It does
 //! not wait for a member that is down, and is repeated when that member is back or its replicas are rebuilt.
 
-use super::{Change, Feature, Pool, Seat, Topology, change::refused, weigh};
+use super::{Change, Pool, Seat, Topology, change::refused, weigh};
 use crate::{
     base::ids::{NodeId, TabletId},
     error::Result,
@@ -12,7 +12,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The part of the topology that spreading and balancing keep. It is empty until [`Feature::PlacementRules`] is enabled.
+/// The part of the topology that spreading and balancing keep.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Spread {
@@ -51,7 +51,6 @@ pub enum SpreadChange {
 
 impl SpreadChange {
     pub(super) fn apply(&self, topology: &mut Topology) -> Result<()> {
-        topology.require(Feature::PlacementRules)?;
         let outdated = || refused("the tablets have changed since this step was planned", "It is planned again.");
         match self {
             SpreadChange::AddTablet { pool, seats } => {
@@ -120,7 +119,7 @@ fn make_due(topology: &mut Topology) {
 pub(super) fn follow(before: &Topology, change: &Change, next: &mut Topology) {
     let Topology { spread, members, .. } = &mut *next;
     spread.short_of_space.retain(|node| members.contains_key(node));
-    if !next.is_replicated() || !next.is_enabled(Feature::PlacementRules) {
+    if !next.is_replicated() {
         return;
     }
     let has_grown = match change {

@@ -180,11 +180,10 @@ fn spreading_goes_on_without_a_member_and_is_repeated_with_it() {
 #[test]
 fn an_older_cluster_spreads_once_it_is_upgraded() {
     let mut model = Model::new(3, 1);
-    model.topology.features = Features::default();
     model.join(4, 1);
-    model.settle();
-    assert_eq!((model.topology.open_tablets(pools()[4]).len(), &model.topology.spread), (3, &Spread::default()));
-    model.apply(&Change::Enable(Features::supported()));
+    // An older release added no tablets for a new node, and noted nothing.
+    model.topology.spread = Spread::default();
+    assert_eq!(model.topology.open_tablets(pools()[4]).len(), 3);
     model.settle();
     model.assert_even("after the upgrade");
 }

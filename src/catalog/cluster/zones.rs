@@ -6,7 +6,7 @@
 //!
 //! A node without a zone shares one with no other node. Otherwise the first node to get a zone would draw a replica of every tablet.
 
-use super::{Change, Feature, Place, Pool, Seat, Tablet, Topology, change::no_member};
+use super::{Change, Place, Pool, Seat, Tablet, Topology, change::no_member};
 use crate::{
     base::{
         ids::{NodeId, ShardId, TabletId},
@@ -140,7 +140,6 @@ fn place_leader(topology: &Topology, id: TabletId, tablet: &Tablet, choose: Choo
 
 /// Applies [`Change::SetZone`].
 pub(super) fn set(topology: &mut Topology, node: NodeId, zone: Option<Zone>) -> Result<()> {
-    topology.require(Feature::PlacementRules)?;
     topology.members.get_mut(&node).ok_or_else(|| no_member(&format!("number {node}")))?.zone = zone;
     Ok(())
 }
@@ -148,9 +147,6 @@ pub(super) fn set(topology: &mut Topology, node: NodeId, zone: Option<Zone>) -> 
 /// Chooses the followers of a new cluster's tablets once the zones are known. Every founder computes the same, so a later build
 /// may change this only behind a feature.
 pub(super) fn place_founders(topology: &mut Topology) {
-    if !topology.is_enabled(Feature::PlacementRules) {
-        topology.members.values_mut().for_each(|member| member.zone = None);
-    }
     if !are_used(topology) {
         return;
     }

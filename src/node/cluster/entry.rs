@@ -68,8 +68,6 @@ pub(super) fn first_topology(config: &NodeConfig, identity: &Identity, host: Hos
         let nodes: Vec<String> = names::seeds(&config).map(NodeAddress::to_string).collect();
         let stage = if config.token.is_empty() { Stage::Meeting } else { Stage::Joining };
         let stage = Rc::new(RefCell::new(stage(nodes.join(","))));
-        let http = serve::open_http(&env, &config, Some(&identity), &Registry::new(), &stage).await?;
-        let refusing = serve::refuse_clients(&env, &config, &stage).await?;
         let finding = async {
             if !config.join.is_empty() {
                 return by_addresses(&env, &config, &identity, settings).await;
@@ -78,14 +76,27 @@ pub(super) fn first_topology(config: &NodeConfig, identity: &Identity, host: Hos
             names::wait_for(&env, &hosts, hosts.len()).await;
             listed(&config, identity.folder, settings)
         };
-        let topology = unless_shut_down(&env, finding).await?;
-        ports::until_released(&env, &config).await;
-        serve::stop_refusing(refusing).await;
-        if let Some(http) = http {
-            http.stop().await;
-        }
-        Ok(topology)
+        answer_clients_during(&env, &config, &identity, &stage, finding).await
     })
+}
+
+/// Waits for other nodes before the cores run. Clients are told the stage meanwhile, and the ports are free again afterwards.
+pub(super) async fn answer_clients_during<T>(
+    env: &Env,
+    config: &NodeConfig,
+    identity: &Identity,
+    stage: &Rc<RefCell<Stage>>,
+    waiting: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let http = serve::open_http(env, config, Some(identity), &Registry::new(), stage).await?;
+    let refusing = serve::refuse_clients(env, config, stage).await?;
+    let outcome = unless_shut_down(env, waiting).await?;
+    ports::until_released(env, config).await;
+    serve::stop_refusing(refusing).await;
+    if let Some(http) = http {
+        http.stop().await;
+    }
+    Ok(outcome)
 }
 
 /// The settings of a cluster that this node begins.

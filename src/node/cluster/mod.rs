@@ -3,6 +3,7 @@
 //! A node that was a member before finds the others in its data folder. At its first start it begins a cluster with others, or
 //! joins one that runs (`entry.rs`).
 
+pub mod baseline;
 pub mod entry;
 pub(super) mod founder;
 pub mod names;
@@ -71,6 +72,23 @@ impl Identity {
     /// The last day of the node's certificate.
     pub fn certificate_until(&self, env: &Env, node: &str) -> Option<String> {
         certificates::last_day(self.credentials.as_ref()?, node, seconds(env)).ok()
+    }
+
+    /// The node as the member with this number.
+    fn node_options(&self, config: &NodeConfig, own: NodeId) -> NodeOptions {
+        NodeOptions {
+            own,
+            name: config.node_id.clone(),
+            identity: self.folder,
+            host: config.peer_address().ip(),
+            hostname: config.advertise.clone().filter(|host| env::resolver::literal(host).is_none()),
+            zone: config.parsed_zone(),
+            seeds: names::seeds(config).map(|seed| (seed.host.clone(), seed.port)).collect(),
+            port: config.port,
+            folder: config.data_dir.clone(),
+            replace_after: config.replace_after,
+            build: self.build.clone(),
+        }
     }
 
     /// Those of a core that listens at this port.
@@ -144,10 +162,11 @@ impl Cluster {
         Ok(known(config)?.and_then(|topology| Some(topology.member(&config.node_id)?.1.port)))
     }
 
-    /// A cluster, as a member of it.
+    /// A cluster, as a member of it. One of an older release must have adopted the [`baseline`].
     pub fn new(config: &NodeConfig, identity: Identity, mut topology: Topology) -> Result<Cluster> {
         let own = topology.own(&config.node_id, identity.folder)?;
         if topology.has_begun() {
+            topology = topology.with_baseline();
             topology.check_build(&config.node_id, &identity.build)?;
         } else {
             // The features of a new cluster follow from the builds of all its nodes.
@@ -234,19 +253,7 @@ impl Cluster {
             options.renewed = Some(watch.node_credentials(certs_dir, &config.node_id)?.0);
         }
         let transport = Transport::open(env.clone(), options, Rc::new(Server(shard.clone()))).await?;
-        let options = NodeOptions {
-            own: self.own,
-            name: config.node_id.clone(),
-            identity: self.identity.folder,
-            host: config.peer_address().ip(),
-            hostname: config.advertise.clone().filter(|host| env::resolver::literal(host).is_none()),
-            zone: config.parsed_zone(),
-            seeds: names::seeds(config).map(|seed| (seed.host.clone(), seed.port)).collect(),
-            port: config.port,
-            folder: config.data_dir.clone(),
-            replace_after: config.replace_after,
-            build: self.identity.build.clone(),
-        };
+        let options = self.identity.node_options(config, self.own);
         shard.join(transport, self.topology.clone(), options, &self.begun).await?;
         // The clock is the node's: what one core hears of, all know.
         if shard.id() == ShardId(0) {

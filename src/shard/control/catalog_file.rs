@@ -1,11 +1,10 @@
 //! A node's own copy of the catalog, with which it serves multi-leader tables after a restart without the system tablet.
 //!
-//! A record is a checksum u64, the length u64, and rows in MessagePack, padded to whole blocks. The first has all rows. With the
-//! feature `object_locks`, records with the changed rows are appended until they outweigh the first; then the file is replaced.
+//! A record is a checksum u64, the length u64, and rows in MessagePack, padded to whole blocks. The first has all rows. Records
+//! with the changed rows are appended until they outweigh the first; then the file is replaced.
 //! It is only a cache, and a cluster that never had a multi-leader table has none.
 
 use crate::{
-    base::features::Feature,
     catalog::{self, Catalog},
     env::{Buffer, Env, File, OpenOptions},
     error::{Error, Result},
@@ -110,8 +109,7 @@ pub(super) async fn run(router: Router, network: Network) {
         if catalog.version() <= version || !super::topology_fits_catalog(&router) {
             continue;
         }
-        // Older builds read only the first record.
-        let before = written.take().filter(|_| router.is_enabled(Feature::ObjectLocks));
+        let before = written.take();
         // The first catalog without such tables is stored too, so that they do not come back.
         let has_some = has_multi_tables(&catalog);
         if has_some || is_needed {

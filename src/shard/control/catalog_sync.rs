@@ -3,13 +3,12 @@
 //! The node that commits a change pushes the new catalog to every node that answers. A node that was paused or cut off learns of it
 //! in one of three ways: with its next epoch, from a tablet that rejects its plan, or by asking when a name does not resolve.
 //!
-//! With the feature `object_locks`, a catalog travels as a [`Delta`] from the version that the receiving node has. All rows travel
+//! A catalog travels as a [`Delta`] from the version that the receiving node has. All rows travel
 //! only if the sender's log of deltas does not reach back to that version.
 
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{NodeId, Seat, ShardId, TabletId},
         join::join_all,
         key,
@@ -63,7 +62,7 @@ impl CatalogSync {
 
     /// The cores of a single node share a catalog without encoding it.
     fn uses_deltas(&self) -> bool {
-        self.router.network().is_some() && self.router.is_enabled(Feature::ObjectLocks)
+        self.router.network().is_some()
     }
 
     /// The catalog of a single node, which stores its first one here.
@@ -142,14 +141,7 @@ impl CatalogSync {
         if self.router.network().is_none() {
             return Ok(());
         }
-        let was_first = self.router.catalog().is_first();
-        if self.uses_deltas() && !was_first {
-            return self.fetch_delta().await;
-        }
-        match self.router.call(self.system_tablet(), calls::GetCatalogVersion).await? {
-            stored if stored <= self.router.catalog().version() && !was_first => Ok(()),
-            _ => self.fetch().await,
-        }
+        self.fetch().await
     }
 
     pub async fn try_refresh(&self) {
@@ -176,12 +168,7 @@ impl CatalogSync {
             let is_needed =
                 |tablet: &TabletId| involved.contains(tablet) || topology.pool_of(*tablet) == Default::default();
             for tablet in catalog.tablets().into_iter().filter(is_needed).filter(|tablet| !topology.is_lost(*tablet)) {
-                if self.uses_deltas() {
-                    self.deliver(catalog, |delta| self.router.call(tablet, calls::InstallLeaderDelta { delta }))
-                        .await?;
-                } else {
-                    self.router.call(tablet, calls::InstallLeaderCatalog { catalog: catalog.clone() }).await?;
-                }
+                self.deliver(catalog, |delta| self.router.call(tablet, calls::InstallLeaderDelta { delta })).await?;
             }
         }
         Ok(())
@@ -241,10 +228,7 @@ impl CatalogSync {
             let seat = Seat { node, core: ShardId(0) };
             self.deliver(catalog, |delta| self.router.call_seat(seat, calls::InstallCatalogDelta { delta })).await?;
         } else {
-            let cores = self.router.topology().members.get(&node).map_or(0, |member| member.cores);
-            for core in (0..cores).map(ShardId) {
-                self.router.call_seat(Seat { node, core }, calls::InstallCatalog { catalog: catalog.clone() }).await?;
-            }
+            self.install_on_node(catalog).await?;
         }
         self.missed.borrow_mut().retain(|other, version| *other != node || *version > catalog.version());
         Ok(())

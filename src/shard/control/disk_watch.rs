@@ -4,10 +4,7 @@
 //! and garbage collection finds the rows of a dropped table in SSTables.
 
 use crate::{
-    base::{
-        features::Feature,
-        ids::{Seat, ShardId},
-    },
+    base::ids::{Seat, ShardId},
     env::TaskClass,
     rpc::{Router, calls},
     storage::reserve::{Headroom, ReserveUse},
@@ -66,9 +63,6 @@ async fn measure(router: &Router, unflushed: u64) -> Option<Headroom> {
 }
 
 fn report(router: &Router, used: ReserveUse) {
-    if !router.is_enabled(Feature::PlacementRules) {
-        return;
-    }
     for (&node, member) in router.topology().members.iter().filter(|(node, _)| **node != router.node()) {
         for core in (0..member.cores).map(ShardId) {
             let call = calls::ReportReserveUse { node: router.node(), is_half_used: used == ReserveUse::HalfUsed };

@@ -1,7 +1,7 @@
 //! The client of the timestamp oracle. All statements of a core that wait for an epoch share one request.
 
 use crate::{
-    base::{boxed::boxed, features::Feature, ids::ShardId, sqlstate::SqlState, time::Timestamp},
+    base::{boxed::boxed, ids::ShardId, sqlstate::SqlState, time::Timestamp},
     catalog,
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
@@ -151,7 +151,7 @@ impl Epochs {
         let until = env.recently() + FULL_DISK_WAIT_MAX;
         loop {
             let system = catalog::system_tablet(&router.catalog());
-            let outcome = match follower_term(router, system).filter(|_| router.is_enabled(Feature::BatchedCalls)) {
+            let outcome = match follower_term(router, system) {
                 Some(follower) => router.call(system, calls::AllocateEpochWith { follower }).await,
                 None => router.call(system, calls::AllocateEpoch).await,
             };

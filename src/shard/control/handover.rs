@@ -5,8 +5,7 @@
 //! 3. It makes the successor lead: by Raft's leadership transfer, or by a vacancy of a leader-follower tablet.
 //! 4. Before the successor serves, it fetches the open transactions.
 //!
-//! Every step has a time limit. After a failure the leader resumes, or the successor serves without the transactions. While some node
-//! lacks [`Feature::TransactionHandover`] there is neither step 1 nor 4, and the leader waits for a moment without transactions.
+//! Every step has a time limit. After a failure the leader resumes, or the successor serves without the transactions.
 
 use crate::{
     base::{
@@ -15,7 +14,7 @@ use crate::{
         sqlstate::SqlState,
     },
     cluster::{
-        Feature, Topology,
+        Topology,
         proto::{LeaderState, LeaderStatePart, LeaderStateRequest, LeadershipOffer, Proto},
     },
     env::{Env, TaskClass},
@@ -128,12 +127,8 @@ impl Handovers {
         Rc::new(Handovers { router, is_stopping, running, resting, next_balance, outgoing, accepted })
     }
 
-    fn is_enabled(&self) -> bool {
-        self.router.is_enabled(Feature::TransactionHandover)
-    }
-
     fn carries_transactions(&self) -> bool {
-        self.is_enabled() && !self.router.tablets().own().is_broken(Broken::BareHandover)
+        !self.router.tablets().own().is_broken(Broken::BareHandover)
     }
 
     /// Whether a replica should lead nothing.
@@ -188,10 +183,7 @@ impl Handovers {
 
     /// Begins to hand a tablet to any replica.
     pub fn give_way(self: &Rc<Self>, replicas: &Replicas, replica: &Rc<Replica>) {
-        // An older build would make the successor the preferred leader of a leader-follower tablet for good.
-        if replica.appointment.is_none() || self.is_enabled() {
-            self.start(replica, self.successors(replicas, replica), Reason::Urgent);
-        }
+        self.start(replica, self.successors(replicas, replica), Reason::Urgent);
     }
 
     /// Whether a handover now would fail no transaction.
@@ -227,9 +219,6 @@ impl Handovers {
 
     /// The first replica that accepts the tablet.
     async fn offer(&self, outgoing: &Outgoing, successors: &[ReplicaId]) -> Option<ReplicaId> {
-        if !self.is_enabled() {
-            return successors.first().copied();
-        }
         let (tablet, topology) = (outgoing.tablet, self.router.topology());
         let (node, core) = (self.router.node().0, self.router.core().0.into());
         for to in successors {

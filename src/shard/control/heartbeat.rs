@@ -4,7 +4,7 @@ use super::topology::TopologyStore;
 use crate::{
     base::{
         datetime::tzdb,
-        features::{Feature, Features},
+        features::Features,
         hash::HashMap,
         ids::{NodeId, Seat, ShardId},
     },
@@ -125,7 +125,7 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
         let NodeOptions { own, host, port, identity, .. } = network.options;
         let (catalog, topology) = (router.catalog().version(), router.topology().version);
         let (mut build, hostname) = (Box::new(network.options.build.clone()), network.options.hostname.clone());
-        if router.is_enabled(Feature::BoundDefinitions) && tzdb::version() != tzdb::UNRECORDED_VERSION {
+        if tzdb::version() != tzdb::UNRECORDED_VERSION {
             build.time_zones = Some(tzdb::version().into());
         }
         let heartbeat = Heartbeat { node: own, host, port, folder: identity, catalog, topology, build, hostname };
@@ -135,7 +135,7 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
             Err(error) => tracing::debug!(%error, "the cluster does not say which nodes there are"),
         }
         let zone = network.options.zone;
-        if zones::zone_of(&router.topology(), own) != zone && router.is_enabled(Feature::PlacementRules) {
+        if zones::zone_of(&router.topology(), own) != zone {
             // The next round repeats a request that has failed.
             let _ = router.env().timeout(INTERVAL, Box::pin(store.request(Change::SetZone { node: own, zone }))).await;
         }

@@ -8,9 +8,8 @@
 //! A node that has been silent for [`SILENT_ROUNDS`] no longer holds the horizon, and its readers get 72000. Silence is counted in
 //! rounds and only while a majority is heard, so a node that was paused or cut off does not take the others for dead.
 //!
-//! A node whose databases differ also reports a bound for each (`txn/horizons.rs`). Older nodes neither send nor relay these, which
-//! only keeps more versions. These bounds never give up a silent member: trees do not store them, so a restarted replica could not
-//! refuse that member's readers.
+//! A node whose databases differ also reports a bound for each (`txn/horizons.rs`). These bounds never give up a silent member:
+//! trees do not store them, so a restarted replica could not refuse that member's readers.
 
 use crate::{
     base::{

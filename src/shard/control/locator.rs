@@ -7,7 +7,7 @@
 use crate::{
     base::{ids::NodeId, join::join_all},
     cluster::Member,
-    env::resolver::resolve,
+    env::{Env, resolver::resolve},
     error::Result,
     rpc::{
         Network, Router,
@@ -20,11 +20,11 @@ use std::{net::SocketAddr, time::Duration};
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Runs on the first core as long as this node is a member.
-pub(super) async fn run(router: Router, network: Network) {
+/// Runs on the first core as long as this node is a member. `router` leads to the other cores, if those run.
+pub(super) async fn run(env: Env, network: Network, router: Option<Router>) {
     let mut pause = PAUSE_MIN;
     while !network.has_left() {
-        router.env().sleep(pause).await;
+        env.sleep(pause).await;
         let topology = network.topology();
         let others = topology.live_members().filter(|(node, _)| *node != network.own());
         let missing: Vec<_> = others.filter(|(node, _)| network.has_lost(*node)).collect();
@@ -33,19 +33,21 @@ pub(super) async fn run(router: Router, network: Network) {
             continue;
         }
         pause = (pause + pause / 10).min(PAUSE_MAX);
-        let seeds = unused_seeds(&router, &network).await;
-        let searches =
-            missing.into_iter().map(|(node, member)| Box::pin(search(&router, &network, node, member, &seeds)));
+        let seeds = unused_seeds(&env, &network).await;
+        let searches = missing
+            .into_iter()
+            .map(|(node, member)| Box::pin(search(&env, &network, router.as_ref(), node, member, &seeds)));
         join_all(searches.collect()).await;
     }
 }
 
 /// The addresses of `--join` at which no member is known to answer.
-async fn unused_seeds(router: &Router, network: &Network) -> Vec<SocketAddr> {
-    let lookups =
-        network.options.seeds.iter().map(|(host, port)| {
-            Box::pin(async move { Some(SocketAddr::new(resolve(router.env(), host).await?, *port)) })
-        });
+async fn unused_seeds(env: &Env, network: &Network) -> Vec<SocketAddr> {
+    let lookups = network
+        .options
+        .seeds
+        .iter()
+        .map(|(host, port)| Box::pin(async move { Some(SocketAddr::new(resolve(env, host).await?, *port)) }));
     let seeds = join_all(lookups.collect()).await;
     let topology = network.topology();
     let reached = topology.members.iter().filter(|(node, _)| network.reaches(**node));
@@ -53,9 +55,16 @@ async fn unused_seeds(router: &Router, network: &Network) -> Vec<SocketAddr> {
     seeds.into_iter().flatten().filter(|seed| !used.contains(seed)).collect()
 }
 
-async fn search(router: &Router, network: &Network, node: NodeId, member: &Member, seeds: &[SocketAddr]) {
+async fn search(
+    env: &Env,
+    network: &Network,
+    router: Option<&Router>,
+    node: NodeId,
+    member: &Member,
+    seeds: &[SocketAddr],
+) {
     let named = match &member.hostname {
-        Some(hostname) => resolve(router.env(), hostname).await.map(|host| SocketAddr::new(host, member.port)),
+        Some(hostname) => resolve(env, hostname).await.map(|host| SocketAddr::new(host, member.port)),
         None => None,
     };
     let candidates = [network.source_of(node), named, Some(member.address())].into_iter().flatten();
@@ -76,9 +85,11 @@ async fn search(router: &Router, network: &Network, node: NodeId, member: &Membe
 }
 
 /// The first core comes last, so that it searches again if another one is not ready.
-async fn redirect(router: &Router, network: &Network, node: NodeId, address: SocketAddr) -> Result<()> {
-    for core in router.cores().skip(1) {
-        router.call_core(core, calls::RedirectPeer { peer: NodeLocal((node, address)) }).await?;
+async fn redirect(router: Option<&Router>, network: &Network, node: NodeId, address: SocketAddr) -> Result<()> {
+    if let Some(router) = router {
+        for core in router.cores().skip(1) {
+            router.call_core(core, calls::RedirectPeer { peer: NodeLocal((node, address)) }).await?;
+        }
     }
     network.redirect(node, address);
     Ok(())

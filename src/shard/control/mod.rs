@@ -5,6 +5,7 @@
 //! | File | Mechanism |
 //! |---|---|
 //! | `bootstrap.rs`, [`join`] | how a new cluster's nodes meet, and how a node joins a running cluster |
+//! | [`baseline`] | how a member from before release 0.4 waits for the upgrade of the others |
 //! | `promotion.rs` | the system tablet of a single node that grows into a cluster |
 //! | `topology.rs`, [`topology_file`] | changes of the topology, and their distribution |
 //! | `heartbeat.rs`, `ping.rs` | failure detection at the system tablet, and between neighbours |
@@ -28,6 +29,7 @@
 //!
 //! It does not know SQL, and does not touch user transactions.
 
+pub mod baseline;
 mod bootstrap;
 pub mod catalog_file;
 mod catalog_sync;
@@ -174,7 +176,10 @@ impl Control {
         }
         if router.core() == ShardId(0) {
             tasks.spawn(TaskClass::Background, heartbeat::run(topology.clone(), network.clone()));
-            tasks.spawn(TaskClass::Background, locator::run(router.clone(), network.clone()));
+            tasks.spawn(
+                TaskClass::Background,
+                locator::run(router.env().clone(), network.clone(), Some(router.clone())),
+            );
             tasks.spawn(TaskClass::Background, catalog_file::run(router.clone(), network.clone()));
             tasks.spawn(TaskClass::Replication, self.0.horizon.clone().run());
             tasks.spawn(TaskClass::Replication, self.0.seals.clone().watch());
@@ -251,6 +256,7 @@ impl Control {
             ControlRequest::DrawSequence(call) => {
                 boxed(sequence_leader::draw(router, &self.0.epochs, system, call)).await.map(ControlReply::DrawSequence)
             }
+            // Only release 0.4 sends it, before it has its first catalog.
             ControlRequest::GetCatalogVersion(_) => {
                 catalog_sync::stored_version(system).await.map(ControlReply::GetCatalogVersion)
             }

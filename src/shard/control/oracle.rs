@@ -28,7 +28,7 @@
 //! the request. A running member's clock is at or after all that it has drawn. Its earlier processes drew before the first answer that
 //! this one got, which was an epoch, because a node refuses polls until then. Former members drew before the last epoch, because that
 //! must be of the same topology. The answer lies in the last epoch, so it lets no node draw further than before, and neither the
-//! reservation nor lapsing changes. Older builds cannot be polled, so the ceiling waits for the feature `clock_polls`.
+//! reservation nor lapsing changes.
 //!
 //! Writes end at [`Timestamp::END`]. Epochs go on to [`EPOCHS_END`], so that nodes still start and the data can be dumped.
 
@@ -36,7 +36,6 @@ use super::clock_poll::latest_clock;
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::PartitionId,
         key,
         limits::OWN_EPOCHS_MAX,
@@ -174,7 +173,7 @@ impl Oracle {
         let lapsed = now.saturating_sub(self.last_at.get()).div_duration_f64(LAPSE) as u64;
         let topology = Some(router.topology().version);
         let is_due = lapsed > 0 || wall.max(floor) > self.last.get() || topology != self.topology.get();
-        if !is_due && self.last.get() >= self.ceiling(system, wall, now) && router.is_enabled(Feature::ClockPolls) {
+        if !is_due && self.last.get() >= self.ceiling(system, wall, now) {
             return Ok(None);
         }
         loop {

@@ -13,7 +13,7 @@ use crate::{
         ids::{NodeId, Seat, ShardId},
     },
     cluster::{
-        Feature, Topology,
+        Topology,
         detector::{self, Detector},
     },
     env::TaskClass,
@@ -36,9 +36,8 @@ const CLOCK_VALID: Duration = Duration::from_secs(3);
 /// The cores that a node pings in one round.
 fn targets(topology: &Topology, own: NodeId, is_starting: bool) -> Vec<Seat> {
     let neighbours = topology.neighbours(own);
-    let is_upgraded = topology.is_enabled(Feature::BatchedCalls);
     let seats = topology.members.iter().filter(|(node, _)| **node != own).flat_map(|(&node, member)| {
-        let is_whole = is_starting || !is_upgraded || topology.is_pinged_by_all(node);
+        let is_whole = is_starting || topology.is_pinged_by_all(node);
         let cores = if is_whole { member.cores } else { u16::from(neighbours.contains(&node)) };
         (0..cores).map(move |core| Seat { node, core: ShardId(core) })
     });
@@ -105,7 +104,7 @@ impl Pings {
         let (mut clocks, shared) = (self.clocks.borrow_mut(), router.tablets().multi().peer_clocks());
         clocks.retain(|node, (asked_at, _)| neighbours.contains(node) && now < *asked_at + CLOCK_VALID);
         shared.set(clocks.values().map(|(_, lead)| *lead));
-        if has_waited || clocks.len() == neighbours.len() || !router.is_enabled(Feature::IntegrityChecks) {
+        if has_waited || clocks.len() == neighbours.len() {
             shared.settle();
         }
     }
@@ -113,7 +112,7 @@ impl Pings {
     async fn ping(self: Rc<Self>, store: Rc<TopologyStore>, seat: Seat) -> Result<()> {
         let router = &store.router;
         let (began, topology) = (router.env().now(), router.topology().version);
-        let reply = if seat.core == ShardId(0) && router.is_enabled(Feature::IntegrityChecks) {
+        let reply = if seat.core == ShardId(0) {
             router.call_urgent(seat, calls::PingWithClock { topology }).await?.map(|(newer, wall_micros)| {
                 let read_at = (began + router.env().now()) / 2;
                 let clock = (began, wall_micros.saturating_sub(read_at.as_micros() as i64));

@@ -6,7 +6,6 @@
 use super::{heartbeat, topology::TopologyStore};
 use crate::{
     base::{
-        features::Feature,
         ids::{NodeId, Seat, ShardId},
         sqlstate::SqlState,
     },
@@ -47,15 +46,11 @@ pub(super) async fn await_hints(store: &TopologyStore, node: NodeId, name: &str)
     }
 }
 
-/// The number of a node's hints; `None` if it does not tell. During a rolling upgrade the node goes on taking hints.
+/// The number of a node's hints; `None` if it does not tell.
 async fn close_hints(router: &Router, node: NodeId) -> Option<u64> {
     let seat = Seat { node, core: ShardId(0) };
     if !router.is_reachable(seat) {
         return None;
     }
-    if router.is_enabled(Feature::IntegrityChecks) {
-        return router.call_seat(seat, calls::CloseHints).await.ok();
-    }
-    let counts = router.call_seat(seat, calls::GetHintCounts).await.ok()?.0.counts;
-    Some(counts.iter().map(|count| count.ops).sum())
+    router.call_seat(seat, calls::CloseHints).await.ok()
 }

@@ -7,7 +7,7 @@
 use super::topology::TopologyStore;
 use crate::{
     base::ids::{Seat, TabletId},
-    cluster::{Change, Feature, Place},
+    cluster::{Change, Place},
 };
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
@@ -30,7 +30,7 @@ pub(super) async fn run(store: Rc<TopologyStore>) {
         due.extend(outdated.into_iter().map(|(id, incarnation)| (id, Place { seat, incarnation })));
         due.retain(|(id, place)| topology.places(*id).any(|listed| listed == place));
         let renewable: Vec<_> = due.iter().copied().filter(|(id, _)| topology.is_renewable(*id)).collect();
-        if renewable.is_empty() || !topology.is_enabled(Feature::NodeReplacement) {
+        if renewable.is_empty() {
             continue;
         }
         tracing::warn!("{} replicas are from an older copy of the data directory, and are rebuilt", renewable.len());

@@ -6,7 +6,6 @@
 use crate::{
     base::{
         boxed::{Boxed, boxed},
-        features::Feature,
         ids::{TabletId, TransactionId},
         join::join_all,
         sqlstate::SqlState,
@@ -42,7 +41,6 @@ fn survey<'a>(
     about: Option<TransactionId>,
 ) -> Boxed<'a, Result<Survey>> {
     boxed(async move {
-        router.require_feature(Feature::TabletRecovery)?;
         let ask = |place: Place| async move {
             let transaction = about.map(|transaction| transaction.0);
             let request = Proto(SurvivorRequest { tablet: id.0, incarnation: place.incarnation, transaction });

@@ -12,7 +12,6 @@ use super::{
 use crate::{
     base::{
         boxed::boxed,
-        features::Feature,
         ids::{PartitionId, Seat, ShardId},
         key,
         sqlstate::SqlState,
@@ -118,22 +117,6 @@ impl TopologyStore {
             let message = "this node is not in a cluster";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_hint("To grow it into one, restart it with --certs-dir and --join naming its own address."));
-        }
-        if matches!(&change, Change::Set { name, .. } if name == "disk_reserve") {
-            self.router.require_feature(Feature::PlacementRules)?;
-        }
-        if matches!(&change, Change::Set { name, .. } if name.starts_with("auto_split_")) {
-            self.router.require_feature(Feature::AutoPartitioning)?;
-        }
-        if let Change::Replace { name, .. } = &change {
-            // An old leader could not decode it. The lost node itself need not have the feature.
-            topology.check_replaceable(name, |node, member| self.router.build_of(node, member).features)?;
-        }
-        if matches!(&change, Change::Set { name, .. } if name == "history_retention") {
-            self.router.require_feature(crate::cluster::Feature::HistoryReads)?;
-        }
-        if matches!(&change, Change::Set { name, .. } if name.starts_with("slot_")) {
-            self.router.require_feature(Feature::ChangeStreams)?;
         }
         // The leader waits before it replaces a node, and may hand over meanwhile. Asking again does no harm.
         let mut tries_left = if matches!(change, Change::Replace { .. }) { REPLACE_TRIES_MAX } else { 1 };
@@ -274,7 +257,7 @@ impl TopologyStore {
     }
 
     /// Adopts a topology if it is newer than this core's. The first core does so for the whole node.
-    pub async fn install(&self, mut topology: Arc<Topology>) -> Result<()> {
+    pub async fn install(&self, topology: Arc<Topology>) -> Result<()> {
         let router = &self.router;
         while self.is_installing.replace(true) {
             self.installed.wait().await;
@@ -282,13 +265,6 @@ impl TopologyStore {
         let _guard = InstallGuard(self);
         if topology.version <= router.topology().version {
             return if self.is_unsaved.get() { self.save(&router.topology()).await } else { Ok(()) };
-        }
-        if let Some(enabled) = router.network().map(|network| network.topology().features)
-            && !enabled.without(topology.features).is_empty()
-        {
-            // It has passed through a format-2 node, which drops the features.
-            let features = topology.features.union(enabled);
-            Arc::make_mut(&mut topology).features = features;
         }
         if topology.members.keys().any(|node| *node != router.node()) {
             router.tablets().clock().shared().note_peers(topology.version);

@@ -87,6 +87,13 @@ impl Network {
         Network(Rc::new(Connections { options, transport, leaders, lock_waits, stopping, topology, redirects }))
     }
 
+    /// The connections of a node whose shards are not open, which only greets the other members.
+    pub fn without_router(transport: Transport, topology: Topology, options: NodeOptions) -> Network {
+        let network = Network::new(transport, Rc::new(TopologyCache::new(Topology::default())), options);
+        network.install(Arc::new(topology));
+        network
+    }
+
     /// Has the core's endpoint take connections from clients, too.
     pub fn serve_clients(&self, handler: Rc<dyn ClientHandler>) {
         self.transport.serve_clients(handler);

@@ -456,9 +456,7 @@ impl Router {
 
     /// Fails with 0A000 unless a feature is enabled. The hint names the nodes to upgrade.
     pub fn require_feature(&self, feature: Feature) -> Result<()> {
-        self.0
-            .topology
-            .with(|topology| topology.require_with(feature, |node, member| self.build_of(node, member).features))
+        self.0.topology.with(|topology| topology.require(feature, |node, member| self.build_of(node, member).features))
     }
 
     /// The program that a member runs, as far as this core knows.

@@ -3,7 +3,6 @@
 use super::Shard;
 use crate::{
     base::{
-        features::Feature,
         ids::{Seat, ShardId, StorageId},
         join::join_all,
     },
@@ -19,11 +18,11 @@ pub fn small_rows_max(statistics: Option<&TableStatistics>) -> f64 {
     if statistics.is_some() { 1000.0 } else { 10_000.0 }
 }
 
-/// The cores that exchange counts. Until all nodes are upgraded, they are those of this node.
+/// The cores that exchange counts.
 pub fn seats(shard: &Shard) -> Vec<Seat> {
     let router = shard.router();
     let mut seats = Vec::from_iter(router.cores().map(|core| Seat { node: router.node(), core }));
-    if router.has_other_nodes() && router.is_enabled(Feature::SharedRowCounts) {
+    if router.has_other_nodes() {
         for (&node, member) in &router.topology().members {
             if node != router.node() && !shard.control().misses(node) {
                 seats.extend((0..member.cores).map(|core| Seat { node, core: ShardId(core) }));
@@ -42,7 +41,7 @@ pub async fn report(shard: &Shard) {
         let small = small_rows_max(statistics.map(|it| &**it));
         let is_large = statistics.is_some_and(|it| it.rows > small);
         let rows = if is_large { counts.all() } else { counts.inserted.abs_diff(counts.deleted) };
-        router.is_enabled(Feature::SharedRowCounts) && rows as f64 >= small / (2 * seats.len()) as f64
+        rows as f64 >= small / (2 * seats.len()) as f64
     };
     let is_single = shard.tablets().local_id().is_some();
     let taken =

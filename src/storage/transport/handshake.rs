@@ -6,7 +6,7 @@
 
 use super::{ANYBODY, Affiliation, Options, Peer, frame::Hello};
 use crate::base::{
-    features::{Build, Features},
+    features::{BASELINE_HINT, Build, Features},
     ids::{ClusterId, NodeId, ShardId},
     zone::Zone,
 };
@@ -95,8 +95,22 @@ pub(super) fn check_cluster(own: &Affiliation, peer: &Peer) -> Result<(), Refusa
     Ok(())
 }
 
-/// Whether two nodes share an encoding, and each supports the features that the other knows to be enabled.
+/// Whether a peer uses the baseline. Having it is not enough: release 0.4 acts like an older one until its cluster has enabled it.
+fn check_baseline(Peer { name, build, affiliation, .. }: &Peer) -> Result<(), Refusal> {
+    let is_in_older_cluster = affiliation.cluster != ClusterId::default() && !affiliation.features.has_baseline();
+    let why = if !build.features.has_baseline() {
+        "is too old: it is from before release 0.4"
+    } else if is_in_older_cluster && !build.requires_baseline() {
+        "is too old: it has not finished the upgrade to release 0.4"
+    } else {
+        return Ok(());
+    };
+    Err(Refusal(format!("the distdb of node \"{name}\" {why}. {BASELINE_HINT}")))
+}
+
+/// Whether two nodes share the baseline and an encoding, and each supports the features that the other knows to be enabled.
 pub(super) fn check_build(options: &Options, own: &Affiliation, peer: &Peer) -> Result<(), Refusal> {
+    check_baseline(peer)?;
     let sides =
         [(&*peer.name, &*peer.build, own.features), (&*options.name, &options.build, peer.affiliation.features)];
     for (name, build, enabled) in sides {
@@ -171,7 +185,7 @@ fn check_speaker(options: &Options, own: &Affiliation, hello: &Hello) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observe::metrics::Registry;
+    use crate::{base::features::BASELINE, observe::metrics::Registry};
     use std::ops::RangeInclusive;
 
     fn options(node: u32, versions: RangeInclusive<u32>) -> Options {
@@ -198,25 +212,46 @@ mod tests {
         assert!(meet(3..=4, 1..=2).is_err());
     }
 
+    fn with_build(node: u32, features: Features, encodings: RangeInclusive<u8>) -> Options {
+        Options { build: Build { features, encodings, ..Build::default() }, ..options(node, 1..=1) }
+    }
+
+    fn enabled(features: Features) -> Affiliation {
+        Affiliation { cluster: ClusterId(10), features, ..Affiliation::default() }
+    }
+
+    /// What `other` makes of the build of `one`, which connects to it.
+    fn admit(one: (&Options, &Affiliation), (other, own): (&Options, &Affiliation)) -> Result<(), Refusal> {
+        check_build(other, own, &check(other, own, &hello(one.0, 7, one.1, (other.node, ShardId(0))))?.0)
+    }
+
     #[test]
     fn a_node_is_refused_if_it_lacks_an_enabled_feature_or_a_common_encoding() {
-        let of = |node, features, encodings| Options {
-            build: Build { version: String::new(), features: Features(features), encodings, time_zones: None },
-            ..options(node, 1..=1)
-        };
-        let enabled = |features| Affiliation { features: Features(features), ..Affiliation::default() };
-        let meet = |one: &Options, known_to_one, other: &Options, known_to_other| {
-            let (asked, own) =
-                (hello(one, 7, &enabled(known_to_one), (other.node, ShardId(0))), enabled(known_to_other));
-            check_build(other, &own, &check(other, &own, &asked)?.0)
-        };
-        // Format 2 leaves all these fields out.
-        let (old, new) = (of(1, 0, 0..=0), of(2, 1, 4..=5));
-        assert_eq!((meet(&old, 0, &new, 0), meet(&new, 1, &of(3, 3, 5..=6), 0)), (Ok(()), Ok(())));
-        for refused in [meet(&old, 0, &new, 1), meet(&new, 1, &of(1, 0, 4..=4), 0)] {
-            assert!(refused.unwrap_err().0.contains("node \"node1\" is too old: it lacks node_replacement"));
+        let (old, new) = (with_build(1, BASELINE, 4..=4), with_build(2, Features::supported(), 4..=5));
+        let (newer, mixed) = (with_build(3, Features(u64::MAX), 5..=6), enabled(BASELINE));
+        let upgraded = enabled(Features::supported());
+        assert_eq!(admit((&old, &mixed), (&new, &mixed)), Ok(()));
+        assert_eq!(admit((&new, &upgraded), (&newer, &mixed)), Ok(()));
+        for refused in [admit((&old, &mixed), (&new, &upgraded)), admit((&new, &upgraded), (&old, &mixed))] {
+            assert!(refused.unwrap_err().0.contains("node \"node1\" is too old: it lacks corrected_results"));
         }
-        assert!(meet(&old, 0, &of(3, 1, 5..=6), 0).unwrap_err().0.contains("reads the encodings 4..=4"));
+        assert!(admit((&old, &mixed), (&newer, &mixed)).unwrap_err().0.contains("reads the encodings 4..=4"));
+    }
+
+    #[test]
+    fn a_peer_is_refused_unless_it_uses_the_baseline() {
+        let (some, outside) = (Features(BASELINE.0 >> 1), Affiliation::default());
+        for own in [enabled(BASELINE), enabled(some), outside.clone()] {
+            let meet = |features, theirs: &Affiliation| {
+                admit((&with_build(1, features, 4..=4), theirs), (&options(2, 1..=1), &own))
+            };
+            for refused in [meet(Features(0), &outside), meet(some, &enabled(some)), meet(BASELINE, &enabled(some))] {
+                assert!(refused.unwrap_err().0.ends_with(BASELINE_HINT));
+            }
+            assert_eq!(meet(BASELINE, &enabled(BASELINE)), Ok(()));
+            assert_eq!(meet(BASELINE, &outside), Ok(()), "a node of 0.4 joins");
+            assert_eq!(meet(Features::supported(), &enabled(some)), Ok(()), "it waits for a majority");
+        }
     }
 
     #[test]

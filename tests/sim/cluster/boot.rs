@@ -23,7 +23,7 @@ use distdb::{
         Report,
         at_work::AtWork,
         call::{Command, Work},
-        cluster::{Cluster, Identity, entry, names},
+        cluster::{Cluster, Identity, baseline, entry, names},
         folder, grow, layout,
         offline::Offline,
         serve::{self, Start},
@@ -86,6 +86,9 @@ impl Boot {
         let config = &names::with_advertised_ip(&env, self.config.clone()).await?;
         folder::make_folders(&env, config).await?;
         let mut label = folder::identify(&env, config).await?;
+        if let Some(topology) = baseline::older_topology(&env, config, &label).await? {
+            baseline::adopt(&env, config, &self.identity(label.folder), topology, &mut label, |_| {}).await?;
+        }
         if self.grows_without_flush && config.names_a_cluster() && !label.is_member {
             (label.is_member, label.growth) = (true, Some(grow::Step::Trees));
         }
@@ -96,9 +99,13 @@ impl Boot {
         Ok(())
     }
 
+    fn identity(&self, folder: u64) -> Identity {
+        Identity { cluster: CLUSTER.into(), folder, credentials: None, build: self.build.clone() }
+    }
+
     /// The cluster that the node is a member of; it joins or begins one if need be.
     async fn find_cluster(&self, env: &Env, config: &NodeConfig, folder: u64) -> Result<Cluster> {
-        let identity = Identity { cluster: CLUSTER.into(), folder, credentials: None, build: self.build.clone() };
+        let identity = self.identity(folder);
         let topology = match topology_file::read(env, &config.data_dir).await? {
             Some(topology) => topology,
             None if config.join.is_empty() => entry::listed(config, folder, self.settings)?,

@@ -1,7 +1,7 @@
 //! The shortcuts of transactions in a cluster: the calls that they save, and that they keep transactions whole under faults.
 
 use super::{
-    cost::{Cost, Shape, with_meter_on},
+    cost::{Cost, Shape, with_meter_of},
     statement_tests::{BALANCED, ask, session, shard},
     tests::{adjust_raft, key_in, led, plan, with_table_of},
     workload::{number, read},
@@ -9,7 +9,6 @@ use super::{
 };
 use distdb::{
     base::{
-        features::{Feature, Features},
         ids::{TabletId, TransactionId},
         limits::ABORTED_REMEMBERED_MAX,
         value::Value,
@@ -22,17 +21,11 @@ use distdb::{
     sql::modify::Layout,
     txn::{Broken, Expected, Outcome, ReadView},
 };
-use std::{cell::RefCell, ops::Range};
+use std::{cell::RefCell, collections::BTreeSet, ops::Range};
 
 /// Three nodes of one core and one tablet each.
 pub(super) fn small(seed: u64) -> Plan {
     Plan { settings: Settings { tablets_per_core: 1, ..Settings::default() }, ..plan(seed) }
-}
-
-/// Makes a machine run a build that lacks the feature.
-pub(super) fn without_batched_calls(machine: &Machine) {
-    let features = &mut machine.build.borrow_mut().features;
-    *features = features.without(Features(1 << Feature::BatchedCalls as u32));
 }
 
 /// The rows of integers that a machine answers a query with, as soon as it does.
@@ -127,53 +120,58 @@ fn in_transaction(batch: u64) -> String {
     format!("BEGIN; {}; COMMIT", at_once(batch))
 }
 
-/// The mean cost of a script from the first core, without and with the feature.
-fn costs(plan: Plan, nodes: u32, script: fn(u64) -> String) -> [Cost; 2] {
-    [without_batched_calls, (|_| {}) as fn(&Machine)].map(|prepare| {
-        let measured = Rc::new(Cell::new(Cost::default()));
-        let result = measured.clone();
-        with_meter_on(plan.clone(), Shape::Cluster { nodes, cores: 1 }, prepare, move |meter| async move {
-            meter.setup(&[CREATE]).await;
-            let mut session = meter.session(0, 0);
-            meter.statements(&mut session, 20, script).await;
-            measured.set(meter.statements(&mut session, 100, |batch| script(20 + batch)).await);
-            assert_eq!(ask(&mut session, "SELECT count(*) FROM parts").await.unwrap(), "Int8(600)\nSELECT 1");
-        });
-        println!("{:?}", result.get());
-        result.get()
-    })
+/// The mean cost of a script from the first core, and the mean number of tablets that it writes to.
+fn cost(plan: Plan, nodes: u32, script: fn(u64) -> String) -> (Cost, f64) {
+    let measured = Rc::new(Cell::new((Cost::default(), 0.0)));
+    let result = measured.clone();
+    with_meter_of(plan, Shape::Cluster { nodes, cores: 1 }, move |meter| async move {
+        meter.setup(&[CREATE]).await;
+        let mut session = meter.session(0, 0);
+        meter.statements(&mut session, 20, script).await;
+        let cost = meter.statements(&mut session, 100, |batch| script(20 + batch)).await;
+        assert_eq!(ask(&mut session, "SELECT count(*) FROM parts").await.unwrap(), "Int8(600)\nSELECT 1");
+        let first = &meter.scenario.machines.all[0];
+        let written = BTreeSet::from_iter((100..600).map(|k| (k / 5, tablet_of_row(first, "parts", k))));
+        measured.set((cost, written.len() as f64 / 100.0));
+    });
+    println!("{:?}", result.get());
+    result.get()
 }
 
 #[test]
 fn a_statement_that_writes_to_several_tablets_commits_in_one_round() {
-    let [before, after] = costs(small(1), 3, at_once);
+    let (cost, tablets) = cost(small(1), 3, at_once);
     // Each tablet has one call instead of three, and its followers answer appends only.
-    let has_barriers = |cost: &Cost| cost.control_messages > 1.1 * cost.entry_messages;
-    assert!(after.calls < 0.4 * before.calls && has_barriers(&before) && !has_barriers(&after), "{before:?} {after:?}");
-    assert!(after.micros < 0.75 * before.micros, "{before:?} {after:?}");
+    assert!(tablets > 2.0 && cost.calls - cost.oracle_calls < 1.4 * tablets, "{tablets} tablets: {cost:?}");
+    assert!(cost.control_messages <= 1.1 * cost.entry_messages, "{cost:?}");
 }
 
 #[test]
 fn a_core_that_leads_all_participants_commits_with_one_call() {
-    let [before, after] = costs(plan(1), 1, in_transaction);
+    let (cost, tablets) = cost(plan(1), 1, in_transaction);
     // A write to each tablet, and then one call instead of two to each.
-    let tablets = (before.calls - before.oracle_calls) / 3.0;
-    assert!(tablets > 2.0 && after.calls - after.oracle_calls < tablets + 1.2, "{before:?} {after:?}");
-    assert!(after.syncs < 1.2, "{after:?}");
+    assert!(tablets > 2.0 && cost.calls - cost.oracle_calls < tablets + 1.5, "{tablets} tablets: {cost:?}");
+    assert!(cost.syncs < 1.2, "{cost:?}");
 }
 
 #[test]
 fn participants_on_one_core_share_their_calls() {
-    let [before, after] = costs(plan(1), 3, in_transaction);
-    assert!(after.calls < before.calls - 2.0, "{before:?} {after:?}");
+    let (cost, tablets) = cost(plan(1), 3, in_transaction);
+    // Alone, each would take a write, a prepare and a commit.
+    assert!(cost.calls - cost.oracle_calls < 3.0 * tablets - 1.5, "{tablets} tablets: {cost:?}");
 }
 
-/// Whether a machine leads the tablet of a row of a table with two columns.
-pub(super) fn leads_row(machine: &Machine, table: &str, k: i32) -> bool {
+/// The tablet of a row of a table with two columns.
+fn tablet_of_row(machine: &Machine, table: &str, k: i32) -> Option<TabletId> {
     let catalog = shard(machine).catalog();
     let table = catalog.tables().find(|it| it.name == table).expect("it was made");
     let layout = Layout::new(table, catalog.keyspace(table.keyspace).expect("it has one"));
-    let tablet = catalog.tablet_of_key(&layout.row_key(&[Value::Int4(k), Value::Null], 0).expect("it is short"));
+    catalog.tablet_of_key(&layout.row_key(&[Value::Int4(k), Value::Null], 0).expect("it is short"))
+}
+
+/// Whether a machine leads that tablet.
+pub(super) fn leads_row(machine: &Machine, table: &str, k: i32) -> bool {
+    let tablet = tablet_of_row(machine, table, k);
     led(machine).iter().any(|(led, _)| Some(*led) == tablet)
 }
 

@@ -1,15 +1,10 @@
 //! What a schema change sends between nodes does not depend on the size of the catalog, and gives every core the stored catalog.
 
 use super::{
-    cost::{Meter, Shape, with_meter, with_meter_on},
-    machines::Machine,
+    cost::{Meter, Shape, with_meter},
     statement_tests::ask,
-    tests::plan,
 };
-use distdb::{
-    base::features::{Feature, Features},
-    catalog::{CLUSTER_SYSTEM_TABLET, Catalog, Delta},
-};
+use distdb::catalog::{CLUSTER_SYSTEM_TABLET, Catalog, Delta};
 use std::{sync::Arc, time::Duration};
 
 const THREE_NODES: Shape = Shape::Cluster { nodes: 3, cores: 2 };
@@ -89,15 +84,11 @@ fn schema_changes_do_not_send_the_catalog() {
 }
 
 #[test]
-fn control_without_the_feature_each_change_sends_the_catalog() {
-    let older = |machine: &Machine| {
-        machine.build.borrow_mut().features = Features::supported().without(Features(1 << Feature::ObjectLocks as u32));
-    };
-    with_meter_on(plan(1), THREE_NODES, older, |meter| async move {
+fn control_a_large_change_is_counted() {
+    with_meter(THREE_NODES, |meter| async move {
+        let before = received_bytes(&meter);
         add_ballast(&meter).await;
-        let bytes = bytes_of_changes(&meter, 3).await;
-        assert!(bytes > CHANGES.len() as u64 * BALLAST_BYTES, "{bytes}");
-        assert_same_catalogs(&meter);
+        assert!(received_bytes(&meter) - before > BALLAST_BYTES);
     });
 }
 

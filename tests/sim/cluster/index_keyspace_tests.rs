@@ -4,18 +4,14 @@ use super::{
     Adjust, Fault, Plan, Restart, Tables,
     backup_tests::{export_with, restore},
     commit_tests::small,
-    cost::{Meter, Shape, with_meter_of, with_meter_on},
-    machines::Machine,
+    cost::{Meter, Shape, with_meter_of},
     run,
     statement_tests::ask,
     tests::found,
     verify,
 };
 use distdb::{
-    base::{
-        features::{Feature, Features},
-        generate::Random,
-    },
+    base::generate::Random,
     catalog::index_keyspace,
     coordinator::{ExportOptions, PartitionAction, TableName, VerifyScope},
     txn::Broken,
@@ -262,21 +258,6 @@ fn a_backup_keeps_the_partitions_of_indexes() {
         restore(meter.scenario.client(1), saved.take().unwrap()).await;
         assert_sound(&meter, "the restore").await;
         assert_eq!(count_partitions(&meter, "t_v").await, 3);
-    });
-}
-
-#[test]
-fn the_option_waits_for_its_feature() {
-    let older = |machine: &Machine| {
-        let features = &mut machine.build.borrow_mut().features;
-        *features = features.without(Features(1 << Feature::IndexKeyspaces as u32));
-    };
-    with_meter_on(small(1), SHAPES[1], older, |meter| async move {
-        meter.setup(&["CREATE TABLE t (k int PRIMARY KEY, v int)", "CREATE INDEX t_v ON t (v)"]).await;
-        for statement in ["CREATE INDEX ON t (v) WITH", "ALTER INDEX t_v SET"] {
-            let refused = ask(&mut meter.session(0, 0), &format!("{statement} (placement = 'global')")).await;
-            assert!(format!("{refused:?}").contains("index_keyspaces"), "{refused:?}");
-        }
     });
 }
 

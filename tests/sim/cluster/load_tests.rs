@@ -1,8 +1,8 @@
 //! Bulk loads in a cluster, whose SSTables travel in the log: what they cost, and that they outlast faults.
 
 use super::{
-    commit_tests::{Told, ask_until_answered, seeds, small, strike, with_faults, without_batched_calls},
-    cost::{Shape, with_meter_on},
+    commit_tests::{Told, ask_until_answered, seeds, small, strike, with_faults},
+    cost::{Shape, with_meter_of},
     machines::Door,
     statement_tests::{BALANCED, ask, session, shard},
     tests::{led, with_table_of},
@@ -59,11 +59,11 @@ fn tiny_sstables_in_ample_memory(options: &mut Options) {
 }
 
 /// The bytes that a node's log takes for each row of a COPY and of a CREATE INDEX.
-fn logged_bytes_per_row(prepare: fn(&Machine)) -> [u64; 2] {
+fn logged_bytes_per_row() -> [u64; 2] {
     const MANY: u64 = 3000;
     let measured = Rc::new(Cell::new([0; 2]));
     let result = measured.clone();
-    with_meter_on(small(1), Shape::Cluster { nodes: 3, cores: 1 }, prepare, move |meter| async move {
+    with_meter_of(small(1), Shape::Cluster { nodes: 3, cores: 1 }, move |meter| async move {
         meter.setup(&[CREATE]).await;
         let logged = || meter.shards().map(|shard| shard.tablets().log().end().0).sum::<u64>() / 3;
         let (mut session, start) = (meter.session(0, 0), logged());
@@ -79,10 +79,10 @@ fn logged_bytes_per_row(prepare: fn(&Machine)) -> [u64; 2] {
 }
 
 #[test]
-fn the_log_carries_compressed_sstables_once_all_nodes_can_read_them() {
-    let (shipped, by_row) = (logged_bytes_per_row(|_| {}), logged_bytes_per_row(without_batched_calls));
-    assert!(by_row.iter().all(|bytes| *bytes > 120), "{by_row:?}");
-    assert!(shipped.iter().zip(by_row).all(|(shipped, by_row)| 2 * shipped < by_row), "{shipped:?} {by_row:?}");
+fn the_log_carries_compressed_sstables() {
+    // Logged row by row, each would take more than its value of 100 bytes.
+    let logged = logged_bytes_per_row();
+    assert!(logged.iter().all(|bytes| (1..80).contains(bytes)), "{logged:?}");
 }
 
 /// Loads rows, kills the first machine, and counts on the next one.

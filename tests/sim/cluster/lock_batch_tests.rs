@@ -2,15 +2,10 @@
 
 use super::{
     Scenario,
-    cost::{Meter, Shape, with_meter, with_meter_on},
-    machines::Machine,
+    cost::{Meter, Shape, with_meter},
     statement_tests::{ask, shard},
-    tests::plan,
 };
-use distdb::{
-    base::features::{Feature, Features},
-    coordinator::Session,
-};
+use distdb::coordinator::Session;
 use futures_lite::future::zip;
 use std::time::Duration;
 
@@ -126,9 +121,9 @@ const LIMITED: &[(&str, &[u32])] = &[
     ("DO $$DECLARE n INT; BEGIN FREE INTO n; END$$", &[21]),
 ];
 
-async fn check_limits(meter: Meter, has_batches: bool) {
+async fn check_limits(meter: Meter) {
     let [mut worker, mut holder, mut observer] = jobs(&meter, 120).await;
-    assert_eq!(calls(&meter, &mut worker, IN_ORDER, "SELECT 120").await <= 100.0, has_batches);
+    assert!(calls(&meter, &mut worker, IN_ORDER, "SELECT 120").await <= 100.0);
     run(&mut holder, &format!("{BEGIN}; SELECT id FROM job WHERE id <= 20 OR id = 23 FOR UPDATE")).await;
     let (free, mut wrong) = (format!("{IN_ORDER} SKIP LOCKED"), Vec::new());
     for (text, expected) in LIMITED {
@@ -147,18 +142,7 @@ async fn check_limits(meter: Meter, has_batches: bool) {
 
 #[test]
 fn no_row_beyond_a_limit_is_locked() {
-    [FOUR, THREE].into_iter().for_each(|shape| with_meter(shape, |meter| check_limits(meter, true)));
-}
-
-#[test]
-fn beside_an_older_node_the_same_rows_are_locked_one_by_one() {
-    let older: fn(&Machine) = |machine| {
-        if machine.id.0 == 3 {
-            machine.build.borrow_mut().features =
-                Features::supported().without(Features(1 << Feature::LockBatches as u32));
-        }
-    };
-    with_meter_on(plan(1), THREE, older, |meter| check_limits(meter, false));
+    [FOUR, THREE].into_iter().for_each(|shape| with_meter(shape, check_limits));
 }
 
 #[test]

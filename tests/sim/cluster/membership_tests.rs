@@ -7,25 +7,29 @@ use super::{
 };
 use distdb::{
     base::{
-        features::{Build, Feature, Features},
+        features::{BASELINE, Build, Feature, Features},
         ids::TabletId,
     },
     cluster::{Change, Mode, Topology, jobs},
     config::{NodeAddress, NodeConfig},
-    txn::Broken,
 };
 use std::{net::IpAddr, sync::Arc};
 use tracing::Level;
 
-fn topology(machine: &Machine) -> Arc<Topology> {
+/// Makes a machine announce the features of release 0.4 from its next start on.
+pub(super) fn use_release_4(machine: &Machine) {
+    machine.build.borrow_mut().features = BASELINE;
+}
+
+pub(super) fn topology(machine: &Machine) -> Arc<Topology> {
     shard(machine).control().topology()
 }
 
-fn serves(machine: &Machine) -> bool {
+pub(super) fn serves(machine: &Machine) -> bool {
     machine.door(0).is_some()
 }
 
-async fn until(scenario: &Scenario, what: &str, is_so: impl Fn() -> bool) {
+pub(super) async fn until(scenario: &Scenario, what: &str, is_so: impl Fn() -> bool) {
     let deadline = scenario.env.now() + 3 * HEALED_MAX;
     while !is_so() {
         assert!(scenario.env.now() < deadline, "{what} takes too long:\n{}", scenario.trace.take().0.join("\n"));
@@ -33,7 +37,7 @@ async fn until(scenario: &Scenario, what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-async fn restart(scenario: &Scenario, machine: &Machine) {
+pub(super) async fn restart(scenario: &Scenario, machine: &Machine) {
     scenario.machines.stop(machine, false);
     scenario.machines.start(machine).expect("it starts");
     until(scenario, "a restart", || serves(machine)).await;
@@ -51,17 +55,17 @@ async fn insist(scenario: &Scenario, machine: &Machine, statement: &str) -> Stri
     }
 }
 
-async fn fill(scenario: &Scenario, machine: &Machine, rows: u32) {
+pub(super) async fn fill(scenario: &Scenario, machine: &Machine, rows: u32) {
     insist(scenario, machine, &format!("INSERT INTO late SELECT generate_series(1, {rows}) ON CONFLICT DO NOTHING"))
         .await;
 }
 
-async fn assert_rows(scenario: &Scenario, machine: &Machine, rows: u32) {
+pub(super) async fn assert_rows(scenario: &Scenario, machine: &Machine, rows: u32) {
     assert_eq!(insist(scenario, machine, "SELECT count(*) FROM late").await, format!("Int8({rows})\nSELECT 1"));
 }
 
 /// Inserts ten rows into a table of each of the other modes.
-async fn fill_other_modes(scenario: &Scenario, machine: &Machine, from: u32) {
+pub(super) async fn fill_other_modes(scenario: &Scenario, machine: &Machine, from: u32) {
     for mode in ["leader", "multi"] {
         let create = format!("CREATE TABLE IF NOT EXISTS of_{mode} (k INT PRIMARY KEY) WITH (replication = '{mode}')");
         insist(scenario, machine, &create).await;
@@ -71,7 +75,7 @@ async fn fill_other_modes(scenario: &Scenario, machine: &Machine, from: u32) {
     }
 }
 
-async fn assert_other_modes(scenario: &Scenario, machine: &Machine, rows: u32) {
+pub(super) async fn assert_other_modes(scenario: &Scenario, machine: &Machine, rows: u32) {
     for mode in ["leader", "multi"] {
         let count = insist(scenario, machine, &format!("SELECT count(*) FROM of_{mode}")).await;
         assert_eq!(count, format!("Int8({rows})\nSELECT 1"), "{mode}");
@@ -90,9 +94,9 @@ async fn refusal(scenario: &Scenario, machine: &Machine, time: Duration) -> Stri
 #[test]
 fn features_are_enabled_when_the_last_node_is_upgraded() {
     with_machines_of(plan(1), |scenario| async move {
-        let (Scenario { env, machines, .. }, feature) = (&scenario, Feature::NodeReplacement);
+        let (Scenario { env, machines, .. }, feature) = (&scenario, Feature::ExactChanges);
         let [first, second, third] = &machines.all[..] else { panic!("three nodes") };
-        machines.all.iter().for_each(|machine| drop(machine.build.take()));
+        machines.all.iter().for_each(use_release_4);
         scenario.begin_with_table().await;
         for machine in [first, second] {
             machine.build.replace(Build::current());
@@ -108,129 +112,55 @@ fn features_are_enabled_when_the_last_node_is_upgraded() {
         third.build.replace(Build::current());
         restart(&scenario, third).await;
         env.sleep(BALANCED).await;
-        second.build.take();
+        use_release_4(second);
         restart(&scenario, second).await;
         env.sleep(BALANCED).await;
-        assert!(machines.all.iter().all(|machine| topology(machine).features.is_empty()));
+        assert!(machines.all.iter().all(|machine| topology(machine).features == BASELINE));
 
         second.build.replace(Build::current());
         restart(&scenario, second).await;
         until(&scenario, "enabling", || machines.all.iter().all(|it| shard(it).router().is_enabled(feature))).await;
         machines.stop(third, true);
-        third.build.take();
+        use_release_4(third);
         assert!(refusal(&scenario, third, Duration::from_secs(1)).await.contains("is too old"));
         fill(&scenario, first, 20).await;
     });
 }
 
 #[test]
-fn privileges_of_built_in_functions_wait_for_the_last_upgrade() {
-    const REVOKE: &str = "REVOKE EXECUTE ON FUNCTION pg_sleep(float8) FROM PUBLIC";
-    with_machines_of(plan(1), |scenario| async move {
-        let [old, _, upgraded] = &scenario.machines.all[..] else { panic!("three nodes") };
-        old.build.borrow_mut().features = Features::supported().without(Features(1 << Feature::ObjectLocks as u32));
-        scenario.begin_with_table().await;
-        scenario.env.sleep(BALANCED).await;
-        insist(&scenario, upgraded, "CREATE ROLE sleeper").await;
-        let refused = ask(&mut session(upgraded), REVOKE).await.unwrap_err();
-        assert_eq!(refused.state(), SqlState::FEATURE_NOT_SUPPORTED, "{refused:?}");
-        assert!(!shard(upgraded).catalog().has_secured_functions());
-
-        old.build.replace(Build::current());
-        restart(&scenario, old).await;
-        insist(&scenario, upgraded, REVOKE).await;
-        restart(&scenario, old).await;
-        until(&scenario, "the new catalog", || shard(old).catalog().has_secured_functions()).await;
-        let denied = ask(&mut session(old), "SET ROLE sleeper; SELECT pg_sleep(0)").await.unwrap_err();
-        assert_eq!(denied.state(), SqlState::INSUFFICIENT_PRIVILEGE, "{denied:?}");
-    });
-}
-
-#[test]
-fn row_security_waits_for_the_last_upgrade() {
-    const CHANGES: [&str; 4] = [
-        "ALTER TABLE t ENABLE ROW LEVEL SECURITY",
-        "CREATE POLICY p ON t USING (k = 1)",
-        "GRANT SELECT (k) ON t TO ann",
-        "CREATE ROLE auditor BYPASSRLS",
-    ];
-    with_machines_of(plan(1), |scenario| async move {
-        let [old, _, upgraded] = &scenario.machines.all[..] else { panic!("three nodes") };
-        old.build.borrow_mut().features = Features::supported().without(Features(1 << Feature::RowSecurity as u32));
-        scenario.begin_with_table().await;
-        scenario.env.sleep(BALANCED).await;
-        for setup in ["CREATE ROLE ann", "CREATE TABLE t (k INT PRIMARY KEY)"] {
-            insist(&scenario, upgraded, setup).await;
-        }
-        for change in CHANGES {
-            let refused = ask(&mut session(upgraded), change).await.unwrap_err();
-            assert_eq!(refused.state(), SqlState::FEATURE_NOT_SUPPORTED, "{change}: {refused:?}");
-        }
-        assert!(!shard(upgraded).catalog().needs_row_security());
-
-        old.build.replace(Build::current());
-        restart(&scenario, old).await;
-        for change in CHANGES {
-            insist(&scenario, upgraded, change).await;
-        }
-        until(&scenario, "the policy", || shard(old).catalog().policies().count() == 1).await;
-    });
-}
-
-#[test]
-fn auto_tables_and_their_system_view_wait_for_the_last_upgrade() {
-    const CHANGES: [&str; 2] = [
-        "CREATE TABLE t (k INT PRIMARY KEY) WITH (partitioning = 'auto')",
-        "CREATE VIEW v AS SELECT * FROM system.index_conversions",
-    ];
-    with_machines_of(plan(1), |scenario| async move {
-        let [old, _, upgraded] = &scenario.machines.all[..] else { panic!("three nodes") };
-        old.build.borrow_mut().features =
-            Features::supported().without(Features(1 << Feature::AutoPartitioning as u32));
-        scenario.begin_with_table().await;
-        scenario.env.sleep(BALANCED).await;
-        for change in CHANGES {
-            let refused = ask(&mut session(upgraded), change).await.unwrap_err();
-            assert_eq!(refused.state(), SqlState::FEATURE_NOT_SUPPORTED, "{change}: {refused:?}");
-        }
-
-        old.build.replace(Build::current());
-        restart(&scenario, old).await;
-        for change in CHANGES {
-            insist(&scenario, upgraded, change).await;
-        }
-    });
-}
-
-#[test]
-fn a_transaction_that_outlasts_an_upgrade_expects_what_it_wrote_before() {
-    // As a leader of the older build does once its list is full.
-    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ForgetsAborts);
-    with_machines_of(Plan { adjust, ..plan(1) }, |scenario| async move {
-        let (Scenario { env, machines, .. }, feature) = (&scenario, Feature::IntegrityChecks);
-        let [old, _, upgraded] = &machines.all[..] else { panic!("three nodes") };
-        old.build.borrow_mut().features = Features::supported().without(Features(1 << feature as u32));
+fn a_cluster_enables_features_under_load_and_loses_no_write() {
+    with_machines_of(Plan { cores: 2, ..plan(1) }, |scenario| async move {
+        let (Scenario { env, machines, .. }, feature) = (&scenario, Feature::ExactChanges);
+        let [old, second, third] = &machines.all[..] else { panic!("three nodes") };
+        use_release_4(old);
         scenario.begin_with_table().await;
         env.sleep(BALANCED).await;
-        insist(&scenario, upgraded, "CREATE TABLE t (k INT PRIMARY KEY)").await;
-        let mut sessions = [(); 12].map(|()| session(upgraded));
-        for (key, session) in (1..).zip(&mut sessions) {
-            ask(session, &format!("BEGIN; INSERT INTO t VALUES ({key})")).await.unwrap();
-        }
-        assert!(!shard(upgraded).router().is_enabled(feature));
-        for door in machines.all.iter().flat_map(Machine::doors) {
-            for tablet in door.coordinator.shard().tablets().led() {
-                tablet.transactions.abandon(|_, _| true);
+        fill_other_modes(&scenario, second, 1).await;
+
+        let (rows, is_over) = (std::cell::Cell::new(0_u32), std::cell::Cell::new(false));
+        let write = async |machine: &Machine| {
+            while !is_over.get() {
+                let last = rows.replace(rows.get() + 2);
+                let insert = format!("INSERT INTO late VALUES ({last} + 1), ({last} + 2) ON CONFLICT DO NOTHING");
+                insist(&scenario, machine, &insert).await;
+                env.sleep(Duration::from_millis(10)).await;
             }
-        }
+        };
+        let upgrade = async {
+            old.build.replace(Build::current());
+            restart(&scenario, old).await;
+            until(&scenario, "enabling", || machines.all.iter().all(|it| shard(it).router().is_enabled(feature))).await;
+            let written = rows.get();
+            until(&scenario, "more writes", || rows.get() > written + 40).await;
+            is_over.set(true);
+        };
+        futures_lite::future::zip(upgrade, futures_lite::future::zip(write(second), write(third))).await;
 
-        old.build.replace(Build::current());
-        restart(&scenario, old).await;
-        until(&scenario, "enabling", || shard(upgraded).router().is_enabled(feature)).await;
         env.sleep(BALANCED).await;
-        for (key, session) in (1..).zip(&mut sessions) {
-            let read = ask(session, &format!("SELECT k FROM t WHERE k = {key}")).await;
-            assert_eq!(read.map_err(|error| error.state()), Err(SqlState::SERIALIZATION_FAILURE), "key {key}");
+        fill_other_modes(&scenario, old, 11).await;
+        for machine in &machines.all {
+            assert_rows(&scenario, machine, rows.get()).await;
+            assert_other_modes(&scenario, machine, 20).await;
         }
     });
 }
@@ -242,7 +172,7 @@ fn a_node_is_replaced_in_a_cluster_of_three_and_its_old_disk_is_fenced() {
         with_table_of(plan, |scenario| async move {
             let machines = &scenario.machines;
             let [first, second, lost, successor] = &machines.all[..] else { panic!("four machines") };
-            assert!(topology(first).is_enabled(Feature::NodeReplacement), "a new cluster has all features");
+            assert_eq!(topology(first).features, Features::supported(), "a new cluster has all features");
             fill(&scenario, first, 100).await;
             fill_other_modes(&scenario, first, 1).await;
             scenario.env.sleep(BALANCED).await;
@@ -275,13 +205,13 @@ fn a_node_is_replaced_in_a_cluster_of_three_and_its_old_disk_is_fenced() {
     }
 }
 
-fn moved(host: IpAddr, network: u8, shift: u8) -> IpAddr {
+pub(super) fn moved(host: IpAddr, network: u8, shift: u8) -> IpAddr {
     let IpAddr::V4(host) = host else { panic!("simulated machines have IPv4") };
     [10, 0, network, (host.octets()[3] - 1 + shift) % 3 + 1].into()
 }
 
 /// Stops all nodes, and starts them with other settings.
-async fn move_all(scenario: &Scenario, configure: fn(&mut NodeConfig)) {
+pub(super) async fn move_all(scenario: &Scenario, configure: fn(&mut NodeConfig)) {
     let machines = &scenario.machines;
     machines.all.iter().for_each(|machine| machines.stop(machine, false));
     for machine in &machines.all {
@@ -414,33 +344,5 @@ fn a_node_on_an_older_copy_of_its_disk_is_brought_up_to_date() {
         machines.stop(first, true);
         fill(&scenario, second, 120).await;
         assert_rows(&scenario, third, 120).await;
-    });
-}
-
-#[test]
-fn publications_and_row_expiry_wait_for_the_last_upgrade() {
-    const CHANGES: [&str; 4] = [
-        "CREATE PUBLICATION p",
-        "ALTER TABLE t REPLICA IDENTITY FULL",
-        "CREATE ROLE reader REPLICATION",
-        "ALTER TABLE t SET (ttl = '1 day', ttl_column = at)",
-    ];
-    with_machines_of(plan(1), |scenario| async move {
-        let [old, _, upgraded] = &scenario.machines.all[..] else { panic!("three nodes") };
-        let lacking = Features((1 << Feature::ChangeStreams as u32) | (1 << Feature::RowExpiry as u32));
-        old.build.borrow_mut().features = Features::supported().without(lacking);
-        scenario.begin_with_table().await;
-        scenario.env.sleep(BALANCED).await;
-        insist(&scenario, upgraded, "CREATE TABLE t (at date)").await;
-        for change in CHANGES {
-            let refused = ask(&mut session(upgraded), change).await.unwrap_err();
-            assert_eq!(refused.state(), SqlState::FEATURE_NOT_SUPPORTED, "{change}: {refused:?}");
-        }
-
-        old.build.replace(Build::current());
-        restart(&scenario, old).await;
-        for change in CHANGES {
-            insist(&scenario, upgraded, change).await;
-        }
     });
 }

@@ -22,6 +22,8 @@ mod auto_table_tests;
 mod autocommit_tests;
 #[cfg(test)]
 mod backup_tests;
+#[cfg(test)]
+mod baseline_tests;
 mod boot;
 #[cfg(test)]
 mod cascade_tests;
@@ -175,8 +177,6 @@ mod replication_change_tests;
 #[cfg(test)]
 mod reserve_tests;
 mod restarts;
-#[cfg(test)]
-mod roles_tests;
 #[cfg(test)]
 mod routine_cost_tests;
 #[cfg(test)]

@@ -3,26 +3,12 @@
 use super::{
     clock_tests::{cut, pass, run_on},
     commit_tests::{ask_until_answered, seeds, small, strike, with_faults},
-    statement_tests::{BALANCED, ask, session, shard},
-    tests::{with_machines_of, with_table_of},
+    statement_tests::{ask, session, shard},
+    tests::with_table_of,
     workload::{Told, await_convergence, divergence, number, read},
     *,
 };
-use distdb::{
-    base::{
-        features::{Build, Feature, Features},
-        join::join_all,
-        merge,
-        modes::Quorum,
-    },
-    coordinator::VerifyScope,
-    kv::{
-        conflicts::QUOTA_BYTES,
-        quorum::{Consistency, Quorums},
-    },
-    tablet::multi::records_of,
-    txn::Broken,
-};
+use distdb::{base::join::join_all, coordinator::VerifyScope, kv::conflicts::QUOTA_BYTES, txn::Broken};
 use futures_lite::future::zip;
 use std::cell::RefCell;
 
@@ -216,35 +202,12 @@ fn the_oldest_losers_leave_a_full_conflict_log() {
     });
 }
 
-/// For each record of table `t`, whether it has a history, which older builds cannot decode.
-async fn have_histories(machine: &Machine) -> Vec<bool> {
-    let (shard, session) = (shard(machine), RefCell::default());
-    let catalog = shard.catalog();
-    let table = catalog.tables().find(|table| table.name == "t").unwrap();
-    let consistency = Consistency { read: Some(Quorum::All), write: None, sloppy: Some(false) };
-    let (quorums, keys) =
-        (Quorums { kv: shard.kv(), table, consistency, session: &session }, records_of(table.storage));
-    let tablet = catalog.keyspace(table.keyspace).unwrap().partitions()[0].tablet;
-    let (page, _) = quorums.scan_page(tablet, keys.start.to_vec()..keys.end.to_vec(), 100).await.unwrap();
-    let has_history = |record: &Vec<u8>| {
-        let mut plain = record.clone();
-        merge::remove_history(&mut plain);
-        plain != *record
-    };
-    page.iter().map(|((_, record), _)| has_history(record)).collect()
-}
-
 #[test]
-fn rules_and_histories_wait_for_the_last_upgrade() {
-    with_machines_of(small(1), |scenario| async move {
-        let Scenario { env, machines, .. } = &scenario;
-        let [old, _, upgraded] = &machines.all[..] else { panic!("three nodes") };
-        let feature = Features(1 << Feature::MultiLeaderChecks as u32);
-        old.build.borrow_mut().features = Features::supported().without(feature);
-        scenario.begin_with_table().await;
-        env.sleep(BALANCED).await;
+fn rules_and_a_log_are_added_to_a_table_that_has_rows() {
+    with_table_of(small(1), |scenario| async move {
+        let [first, _, third] = &scenario.machines.all[..] else { panic!("three nodes") };
         let create = format!("CREATE TABLE t (k INT PRIMARY KEY, v TEXT) WITH ({LOOSE}, partitions = 1)");
-        run_on(upgraded, &[&create, "CREATE TYPE mood AS ENUM ('ok')", "INSERT INTO t VALUES (1, ''), (2, '')"]).await;
+        run_on(third, &[&create, "CREATE TYPE mood AS ENUM ('ok')", "INSERT INTO t VALUES (1, ''), (2, '')"]).await;
         let changes = [
             "ALTER TABLE t ADD CHECK (k > 0)",
             "ALTER TABLE t ADD m mood",
@@ -253,23 +216,11 @@ fn rules_and_histories_wait_for_the_last_upgrade() {
             "CREATE TABLE u (k INT PRIMARY KEY) WITH (replication = 'multi', conflict_log = true)",
             "CREATE TABLE w (k mood PRIMARY KEY) WITH (replication = 'multi')",
         ];
-        for change in changes {
-            let refused = ask(&mut session(upgraded), change).await.expect_err(change);
-            assert!(format!("{refused:?}").contains("multi_leader_checks"), "{change}: {refused:?}");
-        }
-        write_apart(&scenario, ["UPDATE t SET v = 'before'"; 3]).await;
-        assert_eq!(have_histories(upgraded).await, [false, false]);
-
-        old.build.replace(Build::current());
-        machines.stop(old, false);
-        machines.start(old).unwrap();
-        env.sleep(BALANCED).await;
-        run_on(upgraded, &changes).await;
+        run_on(third, &changes).await;
         assert_eq!(overwrite_in_turn(&scenario).await, "0 0");
-        assert_eq!(have_histories(upgraded).await.iter().filter(|has| **has).count(), 1);
         write_apart(&scenario, ["UPDATE t SET v = 'after' WHERE k = 2"; 3]).await;
-        assert_eq!(text(old, LOG).await, "2:write:after 2:write:after");
-        assert_eq!(text(old, "SELECT sum(g)::text FROM t").await, "5");
+        assert_eq!(text(first, LOG).await, "2:write:after 2:write:after");
+        assert_eq!(text(first, "SELECT sum(g)::text FROM t").await, "5");
     });
 }
 

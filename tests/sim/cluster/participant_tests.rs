@@ -5,17 +5,13 @@ use super::{
     client::Client,
     commit_tests::{Told, ask_until_answered, leads_row, seeds, small, strike, with_faults},
     connection::Failure,
-    cost::{Meter, Shape, with_meter_on},
-    machines::Machine,
+    cost::{Meter, Shape, with_meter_of},
     snapshot_tests::{done, told},
     tests::with_table_of,
     workload::number,
 };
 use distdb::{
-    base::{
-        features::{Feature, Features},
-        join::join_all,
-    },
+    base::join::join_all,
     coordinator::{PartitionAction, Session, TableName},
     txn::Broken,
 };
@@ -38,18 +34,9 @@ const SOUND: Adjust = |_| {};
 
 /// The result of some work on the tables of [`SETUP`].
 fn outcome<T: Default + 'static>(shape: Shape, adjust: Adjust, work: impl AsyncFnOnce(Meter) -> T + 'static) -> T {
-    outcome_on(shape, adjust, |_| {}, work)
-}
-
-fn outcome_on<T: Default + 'static>(
-    shape: Shape,
-    adjust: Adjust,
-    prepare: fn(&Machine),
-    work: impl AsyncFnOnce(Meter) -> T + 'static,
-) -> T {
     let found = Rc::new(Cell::new(T::default()));
     let result = found.clone();
-    with_meter_on(Plan { adjust, ..small(1) }, shape, prepare, move |meter| async move {
+    with_meter_of(Plan { adjust, ..small(1) }, shape, move |meter| async move {
         meter.setup(&SETUP).await;
         found.set(work(meter).await);
     });
@@ -91,7 +78,7 @@ async fn hops_of(meter: &Meter, mut session: Session) -> [f64; 4] {
 }
 
 #[test]
-fn own_rows_keyless_rows_and_decisions_take_no_calls_once_all_nodes_are_upgraded() {
+fn own_rows_keyless_rows_and_decisions_take_no_calls() {
     for shape in [SINGLE, THREE] {
         let [read, insert, commit, spread] = outcome(shape, SOUND, hops);
         assert!(
@@ -99,12 +86,6 @@ fn own_rows_keyless_rows_and_decisions_take_no_calls_once_all_nodes_are_upgraded
             "{shape:?}: {read} {insert} {commit} {spread}"
         );
     }
-    let older = |machine: &Machine| {
-        let features = &mut machine.build.borrow_mut().features;
-        *features = features.without(Features(1 << Feature::RowPrograms as u32));
-    };
-    let [read, insert, _, spread] = outcome_on(THREE, SOUND, older, hops);
-    assert!(read > 0.3 && insert > 0.3 && spread > 3.9, "{read} {insert} {spread}");
 }
 
 #[test]

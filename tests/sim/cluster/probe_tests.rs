@@ -2,14 +2,12 @@
 
 use super::{
     Adjust, Plan,
-    cost::{Meter, Shape, with_meter, with_meter_of, with_meter_on},
-    machines::Machine,
+    cost::{Meter, Shape, with_meter, with_meter_of},
     statement_tests::ask,
     tests::plan,
     workload::number,
 };
 use distdb::{
-    base::features::{Feature, Features},
     coordinator::{PartitionAction, Session, TableName},
     env::sim::NetworkFaults,
     node::client::run_script,
@@ -114,23 +112,6 @@ fn probes_find_what_general_plans_find() {
             }
         });
     }
-}
-
-#[test]
-fn the_older_calls_find_the_same_until_all_nodes_know_probes() {
-    let older = |machine: &Machine| {
-        let features = &mut machine.build.borrow_mut().features;
-        *features = features.without(Features(1 << Feature::RangeProbes as u32));
-    };
-    with_meter_on(plan(1), THREE_NODES, older, |meter| async move {
-        let coordinator = meter.door(0, 0).coordinator;
-        assert!(!coordinator.shard().router().is_enabled(Feature::RangeProbes));
-        create(&meter, "PARTITION BY HASH (a)", "").await;
-        compare_with_general_plans(&meter).await;
-        let record = |number: u8| (vec![number], vec![number; 3]);
-        coordinator.write_keys((0..60).map(record).map(|(key, value)| (key, Some(value))).collect()).await.unwrap();
-        assert_eq!(coordinator.scan_keys(vec![9], 7).await.unwrap(), Vec::from_iter((9..16).map(record)));
-    });
 }
 
 #[test]

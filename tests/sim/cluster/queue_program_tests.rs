@@ -2,19 +2,11 @@
 
 use super::{
     Adjust, Plan,
-    cost::{Meter, Shape, with_meter, with_meter_of, with_meter_on},
-    machines::Machine,
+    cost::{Meter, Shape, with_meter, with_meter_of},
     statement_tests::ask,
     tests::plan,
 };
-use distdb::{
-    base::{
-        features::{Feature, Features},
-        join::join_all,
-    },
-    coordinator::Session,
-    txn::Broken,
-};
+use distdb::{base::join::join_all, coordinator::Session, txn::Broken};
 
 const SINGLE: Shape = Shape::Single { cores: 2 };
 const THREE: Shape = Shape::Cluster { nodes: 3, cores: 1 };
@@ -110,22 +102,13 @@ fn workers_take_each_job_once() {
 }
 
 #[test]
-fn a_claim_of_a_taken_row_is_caught_and_an_older_node_gets_no_claims() {
+fn a_claim_of_a_taken_row_is_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::ClaimsTakenRows);
     with_meter_of(
         Plan { adjust, ..plan(1) },
         THREE,
         |meter| async move { assert!(!start_each_once(&meter, false).await) },
     );
-    let older: fn(&Machine) = |machine| {
-        if machine.id.0 == 3 {
-            machine.build.borrow_mut().features =
-                Features::supported().without(Features(1 << Feature::RowClaims as u32));
-        }
-    };
-    with_meter_on(Plan { adjust, ..plan(1) }, THREE, older, |meter| async move {
-        assert!(start_each_once(&meter, false).await)
-    });
 }
 
 #[test]

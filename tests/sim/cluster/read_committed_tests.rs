@@ -3,8 +3,8 @@
 #![cfg(test)]
 
 use super::{
-    commit_tests::{Told, ask_until_answered, leads_row, seeds, small, strike, with_faults, without_batched_calls},
-    cost::{Cost, Shape, with_meter_on},
+    commit_tests::{Told, ask_until_answered, leads_row, seeds, small, strike, with_faults},
+    cost::{Cost, Shape, with_meter_of},
     statement_tests::{BALANCED, ask, session},
     tests::{adjust_raft, with_table_of},
     workload::number,
@@ -35,10 +35,10 @@ fn increment(k: u64) -> String {
 }
 
 /// The mean cost of a transaction of two reads, two updates and an insert.
-fn cost(begin: &'static str, prepare: fn(&Machine)) -> Cost {
+fn cost(begin: &'static str) -> Cost {
     let measured = Rc::new(Cell::new(Cost::default()));
     let result = measured.clone();
-    with_meter_on(small(1), Shape::Cluster { nodes: 3, cores: 1 }, prepare, move |meter| async move {
+    with_meter_of(small(1), Shape::Cluster { nodes: 3, cores: 1 }, move |meter| async move {
         meter.setup(&SETUP).await;
         let script = |n: u64| {
             let [a, b, c, d] = [0, 1, 2, 3].map(|step| (n + step) % ROWS);
@@ -57,13 +57,12 @@ fn cost(begin: &'static str, prepare: fn(&Machine)) -> Cost {
 
 #[test]
 fn statements_by_key_need_no_epoch_under_read_committed_and_no_round_beside_a_follower() {
-    let (before, after) = (cost(BEGIN, without_batched_calls), cost(BEGIN, |_| {}));
-    assert!(before.oracle_calls >= 5.0 && after.oracle_calls < 0.5, "{before:?} {after:?}");
-    assert!(after.control_messages < 0.55 * before.control_messages, "{before:?} {after:?}");
+    // Two rounds for each of the five statements, one for its epoch and one for its read, would take at least 20 messages.
+    let committed = cost(BEGIN);
+    assert!(committed.oracle_calls < 0.5 && committed.control_messages < 17.0, "{committed:?}");
     // Other levels take one epoch for the whole transaction.
-    let repeatable = cost("BEGIN", |_| {});
-    assert!((1.0..1.5).contains(&repeatable.oracle_calls), "{repeatable:?}");
-    assert!(repeatable.control_messages < 0.7 * before.control_messages, "{before:?} {repeatable:?}");
+    let repeatable = cost("BEGIN");
+    assert!((1.0..1.5).contains(&repeatable.oracle_calls) && repeatable.control_messages < 20.0, "{repeatable:?}");
 }
 
 /// Whether a leader that has been replaced, and does not know it, answers a read and an update of a transaction that it is

@@ -1,14 +1,13 @@
 //! Under READ COMMITTED a large UPDATE or DELETE rechecks the rows that others have changed, instead of running again.
 
 use super::{
-    Adjust, Machine, Plan,
+    Adjust, Plan,
     commit_tests::small,
-    cost::{Meter, Shape, with_meter_of, with_meter_on},
+    cost::{Meter, Shape, with_meter_of},
     statement_tests::{ask, shard},
     verify,
 };
 use distdb::{
-    base::features::{Feature, Features},
     coordinator::{FindingKind, PartitionAction, Session, TableName, VerifyScope},
     txn::Broken,
 };
@@ -171,18 +170,6 @@ fn rechecking_the_old_versions_loses_updates() {
     with_meter_of(Plan { adjust, ..small(1) }, ONE, |meter| async move {
         let mut pair = Pair::new(meter, ROWS).await;
         assert!(pair.backfill(PLAIN).await.lost_updates > 0 && pair.backfill(NUMBERED).await.lost_updates > 0);
-    });
-}
-
-#[test]
-fn a_backfill_runs_again_until_all_nodes_have_the_feature() {
-    let older = |machine: &Machine| {
-        let features = &mut machine.build.borrow_mut().features;
-        *features = features.without(Features(1 << Feature::RowRechecks as u32));
-    };
-    with_meter_on(small(1), THREE, older, |meter| async move {
-        let seen = Pair::new(meter, ROWS).await.backfill(NUMBERED).await;
-        assert!(seen.calls >= 2 * ROWS && seen.lost_updates == 0, "{seen:?}");
     });
 }
 

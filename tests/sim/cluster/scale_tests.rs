@@ -3,18 +3,13 @@
 
 use super::{
     Plan, Scenario,
-    cost::{Cost, Meter, Shape, with_meter, with_meter_of, with_meter_on},
-    machines::Machine,
+    cost::{Cost, Meter, Shape, with_meter, with_meter_of},
     run,
     statement_tests::ask,
     tests::plan,
 };
 use distdb::{
-    base::{
-        features::{Feature, Features},
-        ids::NodeId,
-        join::join_all,
-    },
+    base::{ids::NodeId, join::join_all},
     cluster::Settings,
     coordinator::Session,
 };
@@ -90,10 +85,10 @@ async fn measure(meter: &Meter) -> Survey {
     }
 }
 
-fn survey(shape: Shape, prepare: fn(&Machine)) -> Survey {
+fn survey(shape: Shape) -> Survey {
     let found = Rc::new(Cell::new(Survey::default()));
     let result = found.clone();
-    with_meter_on(lean(1), shape, prepare, move |meter| async move { result.set(measure(&meter).await) });
+    with_meter_of(lean(1), shape, move |meter| async move { result.set(measure(&meter).await) });
     println!("{shape:?}: {:.2?}", found.get());
     found.get()
 }
@@ -113,7 +108,7 @@ fn grown(small: Survey, large: Survey) -> Vec<&'static str> {
 }
 
 fn assert_flat(shapes: impl Iterator<Item = Shape>) {
-    let surveys: Vec<(Shape, Survey)> = shapes.map(|shape| (shape, survey(shape, |_| {}))).collect();
+    let surveys: Vec<(Shape, Survey)> = shapes.map(|shape| (shape, survey(shape))).collect();
     for (shape, large) in surveys.iter().skip(1) {
         assert_eq!(grown(surveys[0].1, *large), [""; 0], "{shape:?}");
     }
@@ -141,16 +136,10 @@ fn the_counts_stay_flat_with_more_cores() {
     assert_flat(sizes(&[], &[16, 64]).map(|cores| Shape::Cluster { nodes: 3, cores }));
 }
 
-/// The control: while one node runs an older program, all nodes talk to each other, as that one expects.
+/// The control: in a small cluster all nodes talk to each other.
 #[test]
-fn idle_traffic_grows_in_a_cluster_of_mixed_versions() {
-    let with_older: fn(&Machine) = |machine| {
-        if machine.id == NodeId(2) {
-            let newer = Features(1 << Feature::BatchedCalls as u32);
-            machine.build.borrow_mut().features = Features::supported().without(newer);
-        }
-    };
-    let grown = grown(survey(of_nodes(8), with_older), survey(of_nodes(12), with_older));
+fn idle_traffic_grows_in_a_full_mesh() {
+    let grown = grown(survey(of_nodes(4)), survey(of_nodes(7)));
     assert!(grown.contains(&"idle messages") && grown.contains(&"idle packets"), "{grown:?}");
 }
 

@@ -1,10 +1,8 @@
 //! What short scans cost in requests and seeks, and that long ones take their columns from the cache.
 
 use super::{
-    commit_tests::without_batched_calls,
-    cost::{Meter, Shape, with_meter, with_meter_on},
+    cost::{Meter, Shape, with_meter},
     statement_tests::ask,
-    tests::plan,
 };
 use distdb::storage::lsm::Lsm;
 
@@ -56,15 +54,6 @@ fn a_short_scan_asks_each_core_once_and_seeks_no_more_in_a_larger_table() {
         assert_eq!(ask(&mut session, sparse).await.unwrap(), lines([1999, 3999, 5999].into_iter()));
         let failing = ask(&mut session, "SELECT 1 / (k - 5) FROM t WHERE k BETWEEN 1 AND 9").await;
         assert_eq!(failing.unwrap_err().state().as_str(), "22012");
-    });
-}
-
-#[test]
-fn control_without_batched_calls_a_short_scan_asks_each_tablet() {
-    with_meter_on(plan(1), TWO_BY_TWO, without_batched_calls, |meter| async move {
-        meter.setup(&SMALL_TABLE).await;
-        let (fragments, _) = ordered_read(&meter).await;
-        assert!(fragments >= 7.0, "{fragments}");
     });
 }
 

@@ -2,21 +2,15 @@
 
 use super::{
     Plan, Scenario,
-    cost::{Shape, with_meter, with_meter_of, with_meter_on},
+    cost::{Shape, with_meter, with_meter_of},
     machines::{Adjust, Machine},
     sequence_tests::{draw, numbers},
-    statement_tests::{ask, shard},
+    statement_tests::ask,
     tests::{adjust_raft, plan},
     timestamp_tests::{THREE, by_role, restart},
     verify_tests::{on, set_up},
 };
-use distdb::{
-    base::{
-        features::{Build, Feature, Features},
-        join::join_all,
-    },
-    txn::Broken,
-};
+use distdb::{base::join::join_all, txn::Broken};
 use futures_lite::future::zip;
 use std::{
     cell::{Cell, RefCell},
@@ -101,30 +95,14 @@ impl Drawn {
 }
 
 #[test]
-fn values_increase_through_an_upgrade_changes_and_a_failover() {
-    let older: fn(&Machine) = |machine| {
-        if machine.id.0 == 3 {
-            machine.build.borrow_mut().features =
-                Features::supported().without(Features(1 << Feature::SequenceDraws as u32));
-        }
-    };
-    with_meter_on(plan(1), THREE, older, |meter| async move {
+fn values_increase_through_changes_and_a_failover() {
+    with_meter(THREE, |meter| async move {
         let (scenario, drawn) = (&meter.scenario, Drawn::default());
         let (slowly, quickly) = (Duration::from_millis(40), Duration::from_micros(300));
-        let [first, second, old] = &scenario.machines.all[..] else { panic!("three machines") };
-        let is_enabled = |machine: &Machine| shard(machine).router().is_enabled(Feature::SequenceDraws);
+        let [first, second, third] = &scenario.machines.all[..] else { panic!("three machines") };
         set_up(first, "CREATE SEQUENCE s ORDER").await;
-        assert!(!is_enabled(first));
-        let upgrade = async {
-            old.build.replace(Build::current());
-            restart(scenario, &[old]).await;
-            while !scenario.machines.all.iter().all(is_enabled) {
-                scenario.env.sleep(slowly).await;
-            }
-        };
-        drawn.during(scenario, &[first, second], slowly, upgrade).await;
 
-        for (machine, target) in [(first, 100_000), (second, 200_000), (old, 300_000)] {
+        for (machine, target) in [(first, 100_000), (second, 200_000), (third, 300_000)] {
             for (change, least) in [
                 (format!("SELECT setval('s', {target})"), target),
                 (format!("ALTER SEQUENCE s INCREMENT {}", 1 + machine.id.0), target),
@@ -135,7 +113,7 @@ fn values_increase_through_an_upgrade_changes_and_a_failover() {
                     set_up(machine, &change).await;
                     assert!(draw(second, "s", 1).await[0] >= least, "{change}");
                 };
-                drawn.during(scenario, &[first, second, old], quickly, changing).await;
+                drawn.during(scenario, &[first, second, third], quickly, changing).await;
             }
             let values = draw(first, "s", 2).await;
             assert_eq!(values[1] - values[0], i64::from(1 + machine.id.0));

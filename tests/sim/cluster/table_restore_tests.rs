@@ -10,7 +10,6 @@ use super::{
     *,
 };
 use distdb::{
-    base::features::{Feature, Features},
     coordinator::{Contents, Coordinator, Export, RestoreStep, TableChoice, TableStep, backup_rows},
     error::Result,
 };
@@ -165,34 +164,4 @@ fn a_table_that_is_published_without_some_rows_is_caught() {
     {
         assert!(problems.iter().any(|it| it.starts_with(&expected)), "{expected}: {problems:?}");
     }
-}
-
-#[test]
-fn a_leader_zone_is_restored_only_once_all_nodes_know_zones() {
-    let saved = Rc::new(Cell::new(None));
-    let made = saved.clone();
-    with_machines_of(small(1), async move |scenario| {
-        for machine in &scenario.machines.all {
-            machine.configure.set(|config| config.zone = Some("east".into()));
-        }
-        scenario.begin_with_table().await;
-        let create = ["CREATE TABLE IF NOT EXISTS near (k INT PRIMARY KEY) WITH (leader_zone = 'east')".to_string()];
-        assert!(scenario.within(START_MAX, &create, "the table").await, "{:#?}", scenario.trace.take().1);
-        made.set(Some(request(&mut scenario.client(700), export).await.0));
-    });
-    let contents = saved.take().expect("a backup");
-    with_machines_of(small(1), async move |scenario| {
-        for machine in &scenario.machines.all {
-            let features = &mut machine.build.borrow_mut().features;
-            *features = features.without(Features(1 << Feature::PlacementRules as u32));
-        }
-        scenario.begin_with_table().await;
-        let coordinator = scenario.machines.all[0].door(0).expect("it serves").coordinator;
-        let choice = TableChoice { name: "near".into(), new_name: None };
-        let whole = coordinator.restore(RestoreStep::Begin { timestamp: contents.timestamp }, &contents.catalog).await;
-        let one = coordinator.restore_table(TableStep::Begin(contents.timestamp), &choice, &contents.catalog).await;
-        for refused in [whole.map(drop).unwrap_err(), one.map(drop).unwrap_err()] {
-            assert!(format!("{refused:?}").contains("placement_rules"), "{refused:?}");
-        }
-    });
 }

@@ -7,7 +7,6 @@ use super::{
     *,
 };
 use distdb::{
-    base::features::{Build, Feature, Features},
     cluster::{Settings, Tablet, Topology},
     config::NodeConfig,
     txn::Broken,
@@ -152,12 +151,10 @@ async fn await_true(scenario: &Scenario, query: &str) {
 }
 
 #[test]
-fn an_upgraded_cluster_gets_zones_and_leaders_return_to_theirs() {
+fn leaders_return_to_their_zone() {
     const LED: &str = "SELECT bool_and(r.node IN ('n5', 'n6')) AND count(DISTINCT table_name) = 2 FROM system.partitions \
         JOIN system.replicas r USING (tablet) WHERE role = 'leader' AND table_name IN ('t0', 't1')";
     with_machines_of(six_nodes(4), |scenario| async move {
-        let (first, old) = (&scenario.machines.all[0], &scenario.machines.all[5]);
-        old.build.borrow_mut().features = Features::supported().without(Features(1 << Feature::PlacementRules as u32));
         (0..3).for_each(|zone| switch(&scenario, zone, true));
         scenario.begin_with_table().await;
         let options = [
@@ -167,13 +164,6 @@ fn an_upgraded_cluster_gets_zones_and_leaders_return_to_theirs() {
         ];
         let create =
             [0, 1, 2].map(|n| format!("CREATE TABLE IF NOT EXISTS t{n} (k INT PRIMARY KEY) WITH ({})", options[n]));
-        let refused = format!("{:?}", ask(&mut session(first), &create[0]).await);
-        assert!(refused.contains("placement_rules"), "{refused}");
-        scenario.within(HEALED_MAX, &create[2..], "a multi-leader table").await;
-        await_true(&scenario, "SELECT count(*) = 0 FROM system.zones").await;
-
-        old.build.replace(Build::current());
-        switch(&scenario, 2, true);
         await_true(&scenario, "SELECT sum(nodes) = 6 AND bool_and(survives_loss) FROM system.zones").await;
         scenario.within(HEALED_MAX, &create, "a leader zone").await;
         await_true(&scenario, LED).await;
