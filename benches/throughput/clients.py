@@ -1,5 +1,6 @@
 """Runs one turn of a client program against one server."""
 
+import contextlib
 import csv
 import json
 import re
@@ -7,6 +8,7 @@ import subprocess
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -131,6 +133,20 @@ def initialize(server: Server, scale: int) -> Sample:
 def sql(server: Server, *statements: str) -> None:
     commands = [f"--command={statement}" for statement in statements]
     finish(start(["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", *commands, server.conninfo()]))
+
+
+@contextlib.contextmanager
+def open_snapshot(server: Server, query: str) -> Iterator[None]:
+    """Keeps a REPEATABLE READ transaction open. Its query gives one row, which must be the same at the end."""
+    command = ["psql", "-XAtq", "-v", "ON_ERROR_STOP=1", server.conninfo()]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdin is not None and process.stdout is not None
+        print(f"BEGIN ISOLATION LEVEL REPEATABLE READ; {query};", file=process.stdin, flush=True)
+        if not (first := process.stdout.readline()):
+            raise Failure(f"{query} has failed")
+        yield
+        if (last := process.communicate(f"{query};\n", timeout=GRACE_SECONDS)[0]) != first:
+            raise Failure(f"{query} gave {first!r}, and then {last!r} at the same snapshot")
 
 
 def has_jobs(server: Server) -> bool:

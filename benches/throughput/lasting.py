@@ -1,6 +1,6 @@
 """The tables and scripts of loads that run for months: a job queue, hot rows, a log, and reads beside steady ingest."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from clients import Pgbench
 
@@ -10,6 +10,8 @@ class Load:
     title: str
     schema: list[str]
     script: Pgbench
+    # A REPEATABLE READ transaction runs this query before each turn, and stays open until its end.
+    report: str | None = None
 
 
 QUEUE = Load(
@@ -24,6 +26,12 @@ QUEUE = Load(
         clients=8,
         logged=1,
     ),
+)
+KEPT_QUEUE = Load(
+    "Job queue beside an old snapshot, jobs",
+    [statement.replace("job", "kept_job") for statement in QUEUE.schema],
+    replace(QUEUE.script, script=str(QUEUE.script.script).replace("job", "kept_job")),
+    report="SELECT count(*) FROM kept_job",
 )
 HOT = Load(
     "Update and sum of 100 hot rows",
@@ -43,7 +51,7 @@ LOG = Load(
     ],
     Pgbench(f"\\set source random(1, 10000)\nINSERT INTO log (source, line) VALUES {LOG_LINES};\n", 8, 10, 1),
 )
-LOADS = {"queue": QUEUE, "hot": HOT, "log": LOG}
+LOADS = {"queue": QUEUE, "snapshot": KEPT_QUEUE, "hot": HOT, "log": LOG}
 PACED_READS = Load(
     "2,000 reads a second beside 40,000 inserted rows, with p99.9",
     [

@@ -15,6 +15,7 @@ PostgreSQL unless noted, which for three nodes has two streaming standbys and wa
   tpcb       pgbench's TPC-B-like transaction
   beside     one client scans 5 rows by key while four insert distant keys into the same table
   queue      8 clients each add a job, and take the oldest with SKIP LOCKED
+  snapshot   the same while a REPEATABLE READ transaction keeps all deleted jobs
   hot        8 clients each update one of 100 rows, and sum them all
   log        INSERTs of 10 rows by 8 clients into a table with a serial key and two indexes
   tpcc       TPC-C without think times, all transactions; the consistency conditions are checked after the last turn
@@ -206,7 +207,12 @@ class Run:
 
     def lasting_load(self, load: lasting.Load) -> None:
         self.each("CREATE TABLE", lambda server: clients.sql(server, *load.schema))
-        self.pgbench(load.title, load.script, 1)
+
+        def turn(server: Server, _: int) -> Sample:
+            with clients.open_snapshot(server, load.report) if load.report else contextlib.nullcontext():
+                return load.script.run(server, 1, self.options.seconds)
+
+        self.measure(load.title, turn)
 
     def reads_beside_ingest(self) -> None:
         reads, ingest = lasting.PACED_READS, dataclasses.replace(SUSTAINED, rate=400)

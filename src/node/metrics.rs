@@ -60,11 +60,6 @@ const FIGURES: &[Figure] = &[
     ("skipped_versions_total", "Versions that scans stepped over without finding a row", |status| {
         status.lsm.skipped_entries
     }),
-    (
-        "lookahead_versions_total",
-        "Old versions and tombstones that lookaheads stepped over for later scans",
-        |status| status.lsm.lookahead_entries,
-    ),
     ("table_versions", "Versions of rows and index entries in SSTables", |status| status.lsm.entries),
     ("table_tombstones", "Tombstones in SSTables", |status| status.lsm.tombstones),
     ("table_read_bytes_total", "Bytes read from SSTables", |status| status.lsm.disk_bytes_read),

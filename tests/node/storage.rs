@@ -44,7 +44,7 @@ fn an_emptied_queue_stops_costing_reads_with_vacuum_and_without() {
     let flushes = figure(&node, "flushes_total");
     client.batch_execute(fill).unwrap();
     client.batch_execute("DELETE FROM jobs WHERE id < 100000000").unwrap();
-    // Polls open behind the dead entries, so their steps do not show whether those are gone.
+    // Polls seek past the dead entries, so few steps do not show that those are gone.
     let began = Instant::now();
     while skipped(client) > 0 || figure(&node, "flushes_total") == flushes || figure(&node, "table_tombstones") > 0 {
         assert!(began.elapsed() < Duration::from_secs(120), "the tombstones stay");

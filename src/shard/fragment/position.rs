@@ -15,7 +15,7 @@ use crate::{
     catalog::{Keyspace, Table},
     error::{Error, Result},
     sql::spans::Range,
-    storage::lsm::{Direction, Usage, segment::Segment},
+    storage::lsm::{Direction, segment::Segment},
     txn::{ReadView, Scan, Step},
 };
 use std::ops::Bound;
@@ -85,8 +85,6 @@ pub(super) struct Position {
     pub range_entries_max: Option<usize>,
     /// See [`Scan::leave_unread`].
     pub unread: Unread,
-    /// See [`Scan::set_usage`].
-    pub usage: Usage,
     /// Of a skip scan.
     pub skip: Option<Box<Skip>>,
     /// That of the scans that have ended.
@@ -197,7 +195,6 @@ impl Position {
                         true => transactions.resume_scan(view, range, direction).await,
                     };
                     scan.leave_unread(self.unread);
-                    scan.set_usage(self.usage.take());
                     (lane.part, lane.counted) = (part, 0);
                     lane.scan.insert(scan)
                 }

@@ -23,7 +23,6 @@ use crate::{
         expr::{Context, select_at_once},
         plan::{Scan, first_rows::rows_used},
     },
-    storage::lsm::Purpose,
     txn::ReadView,
 };
 
@@ -112,7 +111,6 @@ impl TabletContext {
         (scan, context, mut used): (&Scan, &Context, usize),
         rows_left: &mut usize,
     ) -> Result<bool> {
-        (before.purpose, after.purpose) = (Purpose::Validation, Purpose::Validation);
         while used > 0 {
             match (before.next().await?, after.next().await?) {
                 (None, None) => return Ok(true),

@@ -40,7 +40,6 @@ use crate::{
         program::covered::Covered,
         record::RecordReader,
     },
-    storage::lsm::{Purpose, Usage},
     txn::{Look, ReadView, Scan, Snapshot},
 };
 use std::{ops::Bound, sync::Arc};
@@ -73,7 +72,6 @@ pub struct Source {
     keyspace: Arc<Keyspace>,
     row_keyspace: Option<Arc<Keyspace>>,
     view: ReadView,
-    pub(super) purpose: Purpose,
     context: Arc<Context>,
     has_ranges: bool,
     is_ownership_checked: bool,
@@ -139,7 +137,6 @@ impl Source {
             keyspace,
             row_keyspace,
             view,
-            purpose: if (2..BATCH_ROWS).contains(&plan.first_rows) { Purpose::Page } else { Purpose::Scan },
             parts,
             context: context.clone(),
             has_ranges: false,
@@ -190,7 +187,6 @@ impl Source {
             None => {
                 self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
                 (self.position.skip, self.position.unread) = (skip, self.unread);
-                self.position.usage = Usage::new(self.purpose, self.keyspace.tablets().len());
                 self.position.range_entries_max = most.and_then(|most| usize::try_from(most.as_integer()?).ok());
             }
             Some(points) => points.extend(ranges.into_iter().rev().filter_map(|(part, (start, _))| match start {

@@ -22,7 +22,7 @@ use crate::{
         expr::{Context, predicate},
         plan::{Scan, first_rows::rows_used},
     },
-    storage::lsm::{Direction, Purpose},
+    storage::lsm::Direction,
     txn::ReadView,
 };
 use std::{ops::Bound, sync::Arc};
@@ -96,7 +96,6 @@ async fn is_same_scan(
     for (view, digest) in views.into_iter().zip(&mut digests) {
         // A digest, since the same rows may come in other batches.
         let mut source = Source::new(tablet.clone(), scan.clone(), &positions, context, view)?;
-        source.purpose = Purpose::Validation;
         let (mut hasher, mut bytes, mut left) = (Box::new(Xxh3::new()), Vec::new(), wanted);
         while left > 0
             && let Some(batch) = source.next().await?

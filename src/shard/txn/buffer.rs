@@ -6,7 +6,7 @@
 //!
 //! Invariant: the versions of a key stand in rising statement order, one per statement. Start with [`Buffer::put`].
 
-use crate::{base::steps, storage::lsm::EmptyRanges};
+use crate::base::steps;
 use std::{
     borrow::Borrow,
     collections::BTreeMap,
@@ -71,11 +71,6 @@ pub enum Own<'a> {
 pub struct Buffer {
     entries: BTreeMap<Key, Entry>,
     bytes: usize,
-    /// Counts the writes of values and the rollbacks, which may both give the transaction a row.
-    revision: u64,
-    /// The last statement that has written a value.
-    last_writer: u32,
-    pub empty_ranges: EmptyRanges,
 }
 
 /// Bytes that an entry takes besides its key and values.
@@ -96,11 +91,6 @@ impl Buffer {
         key.len() + value.map_or(0, <[u8]>::len) + ENTRY_BYTES + size_of::<Version>()
     }
 
-    /// How many keys are written.
-    pub fn len(&self) -> usize {
-        self.entries.len()
-    }
-
     /// Whether nothing is written.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -109,10 +99,6 @@ impl Buffer {
     /// Writes a key in a statement. `insert` says whether nothing may live there when the transaction commits; it counts
     /// only for the transaction's first write of the key.
     pub fn put(&mut self, key: Vec<u8>, value: Option<Vec<u8>>, insert: bool, statement: u32) {
-        if value.is_some() {
-            (self.revision, self.last_writer) = (self.revision + 1, self.last_writer.max(statement));
-            self.empty_ranges.cut(&key);
-        }
         let version = Version { statement, value };
         self.bytes += cost(&version);
         match self.entries.entry(Key::new(key)) {
@@ -130,11 +116,6 @@ impl Buffer {
                 }
             }
         }
-    }
-
-    /// A number that changes whenever the transaction may have gained a row. `None` if it has values that this statement does not see.
-    pub fn revision_seen_by(&self, statement: u32) -> Option<u64> {
-        (self.last_writer < statement).then_some(self.revision)
     }
 
     /// The newest write of a key, the running statement's included: what an insert is checked against.
@@ -173,30 +154,14 @@ impl Buffer {
     /// Forgets the writes of some statements.
     pub fn rollback(&mut self, statements: &RangeInclusive<u32>) {
         steps::count(self.entries.len());
-        let mut entries = std::mem::take(&mut self.entries);
-        entries.retain(|key, entry| self.roll_back_entry(&key.bytes, entry, statements));
-        self.entries = entries;
+        self.entries.retain(|key, entry| entry.rollback(&key.bytes, statements, &mut self.bytes));
     }
 
     /// The same for one key.
     pub fn rollback_key(&mut self, key: &[u8], statements: &RangeInclusive<u32>) {
-        let mut entries = std::mem::take(&mut self.entries);
-        if entries.get_mut(key).is_some_and(|entry| !self.roll_back_entry(key, entry, statements)) {
-            entries.remove(key);
+        if self.entries.get_mut(key).is_some_and(|entry| !entry.rollback(key, statements, &mut self.bytes)) {
+            self.entries.remove(key);
         }
-        self.entries = entries;
-    }
-
-    /// False if no version of the key is left.
-    fn roll_back_entry(&mut self, key: &[u8], entry: &mut Entry, statements: &RangeInclusive<u32>) -> bool {
-        let bytes = self.bytes;
-        let stays = entry.rollback(key, statements, &mut self.bytes);
-        // Every version takes memory, so a rollback that has freed none has changed nothing.
-        if self.bytes < bytes {
-            self.revision += 1;
-            self.empty_ranges.cut(key);
-        }
-        stays
     }
 
     /// Whether any statement has deleted a key.
@@ -333,14 +298,14 @@ mod tests {
         put(&mut buffer, "b", Some("3"), 3);
         put(&mut buffer, "a", None, 3);
         buffer.rollback(&(2..=3));
-        assert_eq!((buffer.bytes(), buffer.len()), (bytes, 1));
+        assert_eq!((buffer.bytes(), buffer.entries.len()), (bytes, 1));
         assert_eq!(buffer.newest(b"a"), Own::Value(b"1"));
         put(&mut buffer, "a", Some("4"), 4);
         put(&mut buffer, "a", Some("5"), 5);
         buffer.rollback(&(4..=4));
         assert_eq!((buffer.get(b"a", 5), buffer.newest(b"a")), (Own::Value(b"1"), Own::Value(b"5")));
         buffer.rollback(&(0..=9));
-        assert_eq!((buffer.bytes(), buffer.len()), (0, 0));
+        assert_eq!((buffer.bytes(), buffer.entries.len()), (0, 0));
     }
 
     #[test]

@@ -77,10 +77,7 @@ impl Follower {
             sequencer.observe(*version);
             retention.provisional.borrow_mut().set(*version, *resolution);
         }
-        attachment
-            .open
-            .iter()
-            .for_each(|(version, transaction)| retention.provisional.borrow_mut().open(*version, *transaction));
+        attachment.open.keys().for_each(|version| retention.provisional.borrow_mut().set(*version, Resolution::Open));
         // The files lack versions that older snapshots see, whatever this node's own horizon is.
         sequencer.observe(lsm.stored_horizon());
         retention.horizon.set(retention.horizon.get().max(lsm.stored_horizon()));
@@ -210,14 +207,14 @@ impl Follower {
             Record::Provisional { transaction, at, writes } => {
                 self.retained.open.borrow_mut().insert(at, transaction);
                 if !in_tables {
-                    self.retained.retention.provisional.borrow_mut().open(at, transaction);
+                    self.retained.retention.provisional.borrow_mut().set(at, Resolution::Open);
                     self.lsm.replay(writes.iter(), at, end);
                 }
             }
             Record::Ingested { transaction, at, sstable } => {
                 self.retained.open.borrow_mut().insert(at, transaction);
                 if !in_tables {
-                    self.retained.retention.provisional.borrow_mut().open(at, transaction);
+                    self.retained.retention.provisional.borrow_mut().set(at, Resolution::Open);
                     self.lsm.ingest(Sstable::parse(sstable)?, at, end);
                 }
             }

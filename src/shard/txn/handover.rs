@@ -195,7 +195,7 @@ impl Transactions {
         for exported in inherited.open {
             let transaction = TransactionId(exported.id);
             let mut open = import(exported, Open::new(Timestamp::MIN, &self.0.no_versions, now));
-            open.update_own(&self.0.lsm);
+            open.update_own();
             // The other claims were kept for a statement that runs again. They only spare conflicts.
             let needed = open.needed_locks();
             for (key, modes) in &needed {

@@ -36,7 +36,7 @@ use crate::{
         boxed::boxed, ids::TransactionId, lock_mode::LockMode, pack::Pack, row::long::storage_of_row, time::Timestamp,
     },
     error::Error,
-    storage::lsm::{Bulk, BulkRow, Look, Newest, SharedBulk, View},
+    storage::lsm::{Bulk, BulkRow, Look, Newest, Resolution, SharedBulk, View},
 };
 use std::{ops::RangeInclusive, rc::Rc};
 
@@ -485,8 +485,8 @@ impl Transactions {
                 open.spilled_storages.insert(place, storage);
             }
         }
-        self.0.retained.retention.provisional.borrow_mut().open(at, transaction);
-        open.update_own(lsm);
+        self.0.retained.retention.provisional.borrow_mut().set(at, Resolution::Open);
+        open.update_own();
         open.spills += 1;
         Counters::count(&self.0.statistics.spills);
         if self.0.journal.is_replicated() {

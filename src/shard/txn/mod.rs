@@ -46,12 +46,9 @@ mod commit;
 mod confirmed;
 mod controls;
 mod delete_range;
-mod delete_runs;
 pub(crate) mod deletions;
 mod demand;
 mod drain;
-#[cfg(test)]
-mod empty_range_tests;
 mod entries;
 mod failure;
 mod fence;
@@ -99,6 +96,8 @@ mod row_lock_tests;
 mod row_locks;
 mod sample;
 mod scan;
+#[cfg(test)]
+mod scan_tests;
 mod schema;
 mod sequencer;
 pub(crate) mod skipping;
@@ -201,21 +200,12 @@ pub struct ReadView {
     pub schema: Option<SchemaVersion>,
     /// Set by the router for the tablet that it sends the read to.
     pub expected: Expected,
-    /// The reader may scan again at this snapshot, as a transaction block does. It changes no result.
-    pub is_repeated: bool,
 }
 
 impl ReadView {
     /// The view of a reader that has written nothing.
     pub fn at(snapshot: Timestamp) -> ReadView {
-        ReadView {
-            snapshot,
-            transaction: None,
-            statement: 0,
-            schema: None,
-            expected: Expected::Nothing,
-            is_repeated: false,
-        }
+        ReadView { snapshot, transaction: None, statement: 0, schema: None, expected: Expected::Nothing }
     }
 }
 

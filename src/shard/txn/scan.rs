@@ -2,8 +2,7 @@
 
 use super::{
     Broken, Failure, ReadView, Transactions,
-    buffer::{Buffer, Own, is_empty_range},
-    delete_runs::DeleteRuns,
+    buffer::{Own, is_empty_range},
     state::Counters,
 };
 use crate::{
@@ -14,7 +13,7 @@ use crate::{
         time::Timestamp,
     },
     error::Error,
-    storage::lsm::{self, Cursor, Direction, Joiner, Usage, View, segment::Segment},
+    storage::lsm::{self, Cursor, Direction, Joiner, segment::Segment},
 };
 use std::{cmp::Ordering, ops::Bound};
 
@@ -74,8 +73,6 @@ struct Overlay {
     current: (Vec<u8>, Vec<u8>),
     /// The last key of any kind that was passed.
     passed: Option<Vec<u8>>,
-    /// `None` after a spill.
-    deletes: Option<DeleteRuns>,
 }
 
 impl Transactions {
@@ -106,7 +103,7 @@ impl Transactions {
         self.admit_range(view.snapshot, &range).ok()?;
         self.check_leads().ok()?;
         self.check_own_writes(view).ok()?;
-        let cursor = self.0.lsm.cursor_for((self.tree_view(view), view.is_repeated), range, direction);
+        let cursor = self.0.lsm.cursor(self.tree_view(view), range, direction);
         self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         Some(cursor)
     }
@@ -142,8 +139,8 @@ impl Transactions {
         }
         let tree_view = self.tree_view(&view);
         let sees_spilled = !tree_view.own.is_empty();
-        let overlay = self.overlay_of(&view, &tree_view, &range);
-        let cursor = self.0.lsm.cursor_for((tree_view, view.is_repeated), range.clone(), direction);
+        let overlay = self.overlay_of(&view, &range);
+        let cursor = self.0.lsm.cursor(tree_view, range.clone(), direction);
         self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
         let outlasts_leader = is_resumed && self.has_handed_over() && !self.had_commit_in_range(&view, &range);
@@ -172,13 +169,8 @@ impl Transactions {
         scan
     }
 
-    /// `None` if the view's transaction is not open on this leader.
-    fn with_buffer<T>(&self, view: &ReadView, work: impl FnOnce(&mut Buffer) -> T) -> Option<T> {
-        self.0.state.borrow_mut().open.get_mut(&view.transaction?).map(|open| work(&mut open.buffer))
-    }
-
     /// `None` if the view sees no buffered write in the range. Writes elsewhere need not slow it down.
-    fn overlay_of(&self, view: &ReadView, tree_view: &View, range: &Range) -> Option<Box<Overlay>> {
+    fn overlay_of(&self, view: &ReadView, range: &Range) -> Option<Box<Overlay>> {
         let state = self.0.state.borrow();
         let open = state.readable(view.transaction?)?;
         open.buffer.next_in(rest(range, None, false), view.statement, false)?;
@@ -188,7 +180,6 @@ impl Transactions {
             next: None,
             current: Default::default(),
             passed: None,
-            deletes: Some(DeleteRuns::new(&self.0.lsm, (tree_view, view.is_repeated), view.statement, &open.buffer)),
         }))
     }
 }
@@ -204,12 +195,6 @@ impl Scan {
             self.transactions.check_own_writes(&self.view)?;
         }
         if self.overlay.is_some() || self.joiner.is_some() { self.try_next_whole() } else { self.try_next_stored() }
-    }
-
-    /// See [`Cursor::set_usage`].
-    #[inline]
-    pub(crate) fn set_usage(&mut self, usage: Usage) {
-        self.cursor.set_usage(usage);
     }
 
     /// Declares the columns that the reader does not decode, before the first step. Their long values are not read.
@@ -282,9 +267,6 @@ impl Scan {
                     if self.direction == Direction::Forward { order } else { order.reverse() }
                 }
             };
-            if order == Ordering::Less || matches!(overlay.next, Some((_, Some(_)))) {
-                overlay.end_deletes(&self.transactions, &self.view, &self.cursor);
-            }
             if order == Ordering::Less && self.at == At::End {
                 return Ok(Step::End);
             } else if order == Ordering::Less {
@@ -301,26 +283,7 @@ impl Scan {
                 self.from_overlay = true;
                 return Ok(Step::Entry);
             }
-            self.pass_delete();
-        }
-    }
-
-    /// Counts the step over a buffered delete, and seeks past the empty range that has it.
-    fn pass_delete(&mut self) {
-        self.cursor.count_hidden();
-        let Some(Overlay { passed: Some(passed), deletes: Some(deletes), .. }) = self.overlay.as_deref_mut() else {
-            return;
-        };
-        if !deletes.is_poll() {
-            return;
-        }
-        let far = self.transactions.with_buffer(&self.view, |buffer| {
-            deletes.pass(passed, self.direction == Direction::Forward, &self.cursor, &self.transactions.0.lsm, buffer)
-        });
-        if let Some(far) = far.flatten() {
-            *passed = far;
-            let view = deletes.view();
-            self.reopen(view);
+            self.cursor.count_hidden();
         }
     }
 
@@ -332,7 +295,7 @@ impl Scan {
 
     /// See [`Cursor::has_passed_newer`].
     pub(crate) fn has_passed_newer(&self) -> bool {
-        self.cursor.has_passed_newer() || self.overlay.as_deref().is_some_and(Overlay::has_passed_newer)
+        self.cursor.has_passed_newer() || self.overlay.as_deref().is_some_and(|overlay| overlay.has_passed_newer)
     }
 
     /// See [`Cursor::is_at_segment`]. Never where the transaction has written.
@@ -451,42 +414,19 @@ impl Scan {
         };
         let Some(spills) = spills.filter(|spills| *spills != overlay.spills) else { return };
         overlay.spills = spills;
-        overlay.has_passed_newer = overlay.has_passed_newer() || self.cursor.has_passed_newer();
-        overlay.deletes = None;
-        self.reopen(self.transactions.tree_view(&self.view));
-    }
-
-    /// Goes on behind what was passed, with a new cursor.
-    fn reopen(&mut self, view: View) {
-        let passed = self.overlay.as_ref().and_then(|overlay| overlay.passed.as_deref());
+        overlay.has_passed_newer |= self.cursor.has_passed_newer();
+        let passed = overlay.passed.as_deref();
         let (low, high) = rest(&self.range, passed, self.direction == Direction::Backward);
         if is_empty_range((low, high)) {
             self.at = At::End;
         } else {
-            let (range, usage) = ((low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec)), self.cursor.usage());
-            self.cursor = self.transactions.0.lsm.cursor_for((view, self.view.is_repeated), range, self.direction);
-            self.cursor.set_usage(usage.rest());
+            let range = (low.map(<[u8]>::to_vec), high.map(<[u8]>::to_vec));
+            self.cursor =
+                self.transactions.0.lsm.cursor(self.transactions.tree_view(&self.view), range, self.direction);
             self.open_joiner();
             self.at = At::Behind;
         }
         self.advance_overlay();
-    }
-}
-
-impl Overlay {
-    fn has_passed_newer(&self) -> bool {
-        self.has_passed_newer || self.deletes.as_ref().is_some_and(DeleteRuns::has_passed_newer)
-    }
-
-    /// The scan has come to a row or to its end.
-    #[inline]
-    fn end_deletes(&mut self, transactions: &Transactions, view: &ReadView, cursor: &Cursor) {
-        if let Some(deletes) = &mut self.deletes
-            && deletes.count_row()
-            && let Some(passed) = &self.passed
-        {
-            transactions.with_buffer(view, |buffer| deletes.end(passed, cursor, &transactions.0.lsm, buffer));
-        }
     }
 }
 

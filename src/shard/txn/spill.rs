@@ -80,7 +80,7 @@ impl Transactions {
         if self.is_paused() {
             return Ok(Tried::Done(()));
         }
-        let (groups, times, empty_ranges, writes) = {
+        let (groups, times) = {
             let mut state = self.0.state.borrow_mut();
             let state = &mut *state;
             let open = state.open.get_mut(&transaction).ok_or_else(gone)?;
@@ -96,8 +96,7 @@ impl Transactions {
             if let Some(pending) = busy {
                 return Ok(Tried::Wait(Obstacle::Commit(pending.gate())));
             }
-            let (mut buffer, own) = (std::mem::take(&mut open.buffer), open.own.clone());
-            let (empty_ranges, writes) = (std::mem::take(&mut buffer.empty_ranges).into_spilled(&own), buffer.len());
+            let buffer = std::mem::take(&mut open.buffer);
             state.buffered_bytes -= buffer.bytes();
             open.spilled_storages = storages_of(buffer.keys(), &open.spilled_storages);
             let groups = group_writes(buffer, &state.locks, transaction);
@@ -107,8 +106,7 @@ impl Transactions {
             state.release(claims, transaction);
             let base = self.0.sequencer.draw_many(groups.len() as u64, self.0.env.wall_micros());
             let times = Vec::from_iter((0..groups.len() as u64).map(|it| Timestamp(base.0 + it * Timestamp::STEP)));
-            self.0.lsm.note_own_versions(&[&own[..], &times].concat().into());
-            (groups, times, empty_ranges, writes)
+            (groups, times)
         };
         Counters::count(&self.0.statistics.spills);
         let (mut versions, mut key_preserving) = (Vec::with_capacity(groups.len()), Vec::new());
@@ -125,10 +123,9 @@ impl Transactions {
         }
         if let Some(open) = self.0.state.borrow_mut().open.get_mut(&transaction) {
             open.spilled.extend_from_slice(&versions);
-            open.update_own(&self.0.lsm);
+            open.update_own();
             open.key_preserving.extend(key_preserving);
             open.spills += 1;
-            empty_ranges.hand_over(&open.own, writes, &self.0.lsm);
         }
         Ok(Tried::Done(()))
     }
@@ -159,7 +156,7 @@ impl Transactions {
     }
 
     fn apply_provisional(&self, transaction: TransactionId, at: Timestamp, changes: &Changes) -> Result<(), Failure> {
-        self.0.retained.retention.provisional.borrow_mut().open(at, transaction);
+        self.0.retained.retention.provisional.borrow_mut().set(at, Resolution::Open);
         self.0.retained.open.borrow_mut().insert(at, transaction);
         let end = {
             let mut record = self.0.record.borrow_mut();

@@ -26,7 +26,7 @@ use crate::{
     },
     storage::{
         log::LogPosition,
-        lsm::{DeletedRange, Installed, Lsm},
+        lsm::{DeletedRange, Installed},
     },
 };
 use std::{
@@ -313,11 +313,10 @@ impl Open {
         needed
     }
 
-    /// Must follow each change of `spilled`. After a rollback the tree must know of the decision first.
-    pub fn update_own(&mut self, lsm: &Lsm) {
+    /// Must follow each change of `spilled`.
+    pub fn update_own(&mut self) {
         self.own = self.spilled.iter().map(|(_, version)| *version).collect();
         Rc::make_mut(&mut self.own).sort_unstable();
-        lsm.note_own_versions(&self.own);
     }
 
     /// The spilled versions that statement `statement` sees.

@@ -423,7 +423,7 @@ impl Transactions {
         if first_spilled.is_some_and(|(by, _)| statements.contains(by)) {
             let undone = open.spilled.extract_if(.., |(by, _)| statements.contains(by)).map(|(_, version)| version);
             self.resolve(&Vec::from_iter(undone), Resolution::Aborted);
-            open.update_own(&self.0.lsm);
+            open.update_own();
             open.key_preserving.retain(|version| open.own.binary_search(version).is_ok());
             open.spills += 1;
         }

@@ -1,8 +1,7 @@
-//! Polls of a short queue step over few dead entries, whatever was deleted before.
+//! Polls of a queue find its jobs among dead entries and uncommitted versions, and seek past the jobs that were deleted in order.
 
 mod held_jobs;
-mod many_queues;
-mod writers;
+mod purged;
 
 use super::{
     Adjust, Limits, Plan,
@@ -19,7 +18,6 @@ use distdb::{
 };
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-const STEPS_MAX: u64 = 100;
 const TABLE: [&str; 3] = [
     "CREATE TABLE job (id INT PRIMARY KEY, due INT, state INT, rank INT)",
     "CREATE INDEX ON job (due)",
@@ -45,39 +43,31 @@ impl Queue {
         self.meter.shards().map(|shard| shard.status().transactions.spills).sum()
     }
 
-    /// Also those of lookaheads.
-    fn all_steps(&self) -> u64 {
-        self.steps() + self.meter.shards().map(|shard| shard.tablets().tree_statistics().lookahead_entries).sum::<u64>()
+    async fn run(&mut self, text: &str) -> String {
+        ask(&mut self.worker, text).await.unwrap_or_else(|error| panic!("{text}: {error:?}"))
     }
 
-    /// The result of a statement, and the entries that it has stepped over.
-    async fn run(&mut self, text: &str) -> (String, u64) {
-        let before = self.steps();
-        let result = ask(&mut self.worker, text).await.unwrap_or_else(|error| panic!("{text}: {error:?}"));
-        (result, self.steps() - before)
+    /// The second poll may use what the first has found out.
+    async fn poll_twice(&mut self, text: &str, expected: u32) {
+        for _ in 0..2 {
+            self.poll(text, expected).await;
+        }
     }
 
     async fn poll(&mut self, text: &str, expected: u32) {
-        let (result, steps) = self.run(text).await;
-        assert!(
-            result.starts_with(&format!("Int4({expected})\n")) && steps <= STEPS_MAX,
-            "{text}: {result}, {steps} steps"
-        );
+        let result = self.run(text).await;
+        assert!(result.starts_with(&format!("Int4({expected})\n")), "{text}: {result}");
     }
 
-    /// Polls twice in every way, and returns the steps of the first polls.
-    async fn poll_both_ends(&mut self, first: u32, last: u32) -> u64 {
-        let mut steps = 0;
+    /// Polls twice in every way.
+    async fn poll_both_ends(&mut self, first: u32, last: u32) {
         for order in ORDERS {
             for (direction, expected) in [("DESC", last), ("ASC", first)] {
                 for limit in ["LIMIT 1", "LIMIT 1 FOR UPDATE SKIP LOCKED", "LIMIT 100"] {
-                    let text = format!("SELECT id FROM job {order} {direction} {limit}");
-                    steps += self.run(&text).await.1;
-                    self.poll(&text, expected).await;
+                    self.poll_twice(&format!("SELECT id FROM job {order} {direction} {limit}"), expected).await;
                 }
             }
         }
-        steps
     }
 
     /// Checks the number of jobs by every index and in both directions.
@@ -85,7 +75,7 @@ impl Queue {
         for order in ORDERS {
             for direction in ["ASC", "DESC"] {
                 let text = format!("SELECT id FROM {source} {order} {direction} LIMIT 1000");
-                assert_eq!(self.run(&text).await.0.lines().last().unwrap(), format!("SELECT {jobs}"), "{text}");
+                assert_eq!(self.run(&text).await.lines().last().unwrap(), format!("SELECT {jobs}"), "{text}");
             }
         }
     }
@@ -95,7 +85,6 @@ impl Queue {
         for (way, change) in ["DELETE FROM job", "DELETE FROM job", "UPDATE job SET state = 1"].into_iter().enumerate()
         {
             let next = format!("SELECT id FROM job {} LIMIT 1 FOR UPDATE SKIP LOCKED", ORDERS[way]);
-            self.run(&next).await;
             for job in 1..=20 {
                 self.poll(&format!("{change} WHERE id = ({next}) RETURNING id"), 500 + 100 * way as u32 + 5 * job)
                     .await;
@@ -113,12 +102,8 @@ fn check_polls(shape: Shape, readers_node: usize) {
         queue.run(&insert("1, 1200")).await;
         // This snapshot keeps compaction from removing the dead entries.
         ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
-        let before = queue.all_steps();
         queue.run("DELETE FROM job WHERE id <= 500 OR id > 800 OR id % 5 > 0").await;
-        // The steps of the automatic ANALYZE must not count as those of a poll.
-        queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
         queue.poll_both_ends(505, 800).await;
-        assert!(queue.all_steps() - before > 6000, "the control: the first scans meet the dead entries of all indexes");
 
         queue.run(&insert("200, 1000, 800")).await;
         queue.poll("SELECT id FROM job ORDER BY id LIMIT 1", 200).await;
@@ -135,85 +120,22 @@ fn check_polls(shape: Shape, readers_node: usize) {
 }
 
 #[test]
-fn polls_step_over_few_dead_entries_on_one_node() {
+fn polls_find_their_jobs_among_dead_entries_on_one_node() {
     check_polls(Shape::Single { cores: 2 }, 0);
 }
 
 #[test]
-fn polls_step_over_few_dead_entries_on_sixteen_cores() {
+fn polls_find_their_jobs_among_dead_entries_on_sixteen_cores() {
     check_polls(Shape::Single { cores: 16 }, 0);
 }
 
 #[test]
-fn polls_step_over_few_dead_entries_on_sixty_four_cores() {
-    check_polls(Shape::Single { cores: 64 }, 0);
-}
-
-#[test]
-fn polls_step_over_few_dead_entries_on_three_nodes() {
+fn polls_find_their_jobs_among_dead_entries_on_three_nodes() {
     check_polls(Shape::Cluster { nodes: 3, cores: 1 }, 2);
 }
 
-/// Each core has only a few dead entries, or a dead run after each of its jobs.
-#[test]
-fn the_steps_of_a_poll_do_not_grow_with_the_cores() {
-    let (node, cluster) = (Shape::Single { cores: 64 }, Shape::Cluster { nodes: 3, cores: 16 });
-    for (shape, jobs, spacing) in [(node, 1, 80), (node, 90, 20), (node, 500, 5), (cluster, 90, 20), (cluster, 500, 5)]
-    {
-        with_meter(shape, move |meter| async move {
-            let last = jobs * spacing;
-            meter.setup(&[TABLE[0], TABLE[1], &insert(&format!("1, {}", last + spacing - 1))]).await;
-            let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
-            ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
-            let before = queue.all_steps();
-            queue.run(&format!("DELETE FROM job WHERE id % {spacing} > 0")).await;
-            queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
-            for (direction, expected) in [("DESC", last), ("ASC", spacing)] {
-                let limit = "LIMIT 1 FOR UPDATE SKIP LOCKED";
-                let poll = |now: u32| format!("SELECT id FROM job WHERE due <= {now} ORDER BY due {direction} {limit}");
-                queue.run(&poll(10_000)).await;
-                queue.poll(&poll(10_001), expected).await;
-            }
-            assert!(
-                queue.all_steps() - before > u64::from(jobs * (spacing - 1)),
-                "the control: the first scans meet the dead entries"
-            );
-            let next = "SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
-            queue.run(next).await;
-            for job in 1..=jobs.min(90) {
-                queue.poll(&format!("DELETE FROM job WHERE id = ({next}) RETURNING id"), job * spacing).await;
-            }
-        });
-    }
-}
-
-/// Each poll reads one job further than the one before. The automatic ANALYZE does not read the index.
-#[test]
-fn later_polls_step_over_few_entries_between_jobs_that_are_far_apart() {
-    for shape in [Shape::Single { cores: 2 }, Shape::Cluster { nodes: 3, cores: 1 }] {
-        with_meter(shape, |meter| async move {
-            meter.setup(&[TABLE[0], TABLE[1], &insert("1, 5000")]).await;
-            let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
-            ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
-            queue.run("DELETE FROM job WHERE id % 100 > 0").await;
-            queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
-            let next = "SELECT id FROM job ORDER BY due LIMIT 1 FOR UPDATE SKIP LOCKED";
-            let poll = format!("DELETE FROM job WHERE id = ({next}) RETURNING id");
-            assert!(queue.run(&poll).await.1 > 1000, "the control: the first poll meets dead entries");
-            queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
-            for job in 2..=50 {
-                queue.poll(&poll, 100 * job).await;
-            }
-        });
-    }
-}
-
-const SHAPES: [Shape; 4] = [
-    Shape::Single { cores: 2 },
-    Shape::Single { cores: 16 },
-    Shape::Single { cores: 64 },
-    Shape::Cluster { nodes: 3, cores: 2 },
-];
+const SHAPES: [Shape; 3] =
+    [Shape::Single { cores: 2 }, Shape::Single { cores: 16 }, Shape::Cluster { nodes: 3, cores: 2 }];
 
 /// Runs a test on every shape, with a snapshot that keeps compaction from removing dead entries.
 fn with_queue(setup: &'static [&'static str], test: impl AsyncFn(&mut Queue) + Copy + 'static) {
@@ -238,6 +160,7 @@ fn with_queue_of(
             for text in setup {
                 queue.run(text).await;
             }
+            // The polls are planned after the automatic ANALYZE.
             queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
             test(&mut queue).await;
         });
@@ -245,40 +168,32 @@ fn with_queue_of(
 }
 
 #[test]
-fn a_poll_does_not_step_over_the_batch_that_the_last_one_took() {
+fn each_poll_takes_the_batch_behind_that_of_the_last() {
     with_queue(&["CREATE INDEX ON job (state, rank)"], async |queue| {
         let batch = "SELECT id FROM job WHERE state = 0 ORDER BY rank LIMIT 100 FOR UPDATE SKIP LOCKED";
-        let before = queue.all_steps();
         for first in (0..1000).step_by(100) {
             queue.run(&insert(&format!("{first}, {first} + 99"))).await;
-            let (result, steps) = queue.run(&format!("DELETE FROM job WHERE id IN ({batch})")).await;
-            assert!(result == "DELETE 100" && steps <= STEPS_MAX, "{result}, {steps} steps");
-            // The tablets learn of the commit in the background, and their lookaheads follow that.
-            queue.meter.scenario.env.sleep(Duration::from_millis(10)).await;
+            assert_eq!(queue.run(&format!("DELETE FROM job WHERE id IN ({batch})")).await, "DELETE 100");
         }
-        assert!(queue.all_steps() - before > 1500, "the control: each batch leaves 200 dead entries");
     });
 }
 
 /// The purge is so large that it spills, and its tombstones stay undecided for a while.
 #[test]
-fn a_poll_does_not_step_over_a_purge_that_followed_the_last_one() {
+fn a_poll_finds_the_job_behind_a_purge_that_followed_the_last_one() {
     with_queue(&["INSERT INTO job SELECT g, g FROM generate_series(1, 3000) g"], async |queue| {
         let poll = "SELECT id FROM job ORDER BY due LIMIT 10";
         queue.poll(poll, 1).await;
-        let before = queue.all_steps();
         for text in ["BEGIN; DELETE FROM job WHERE id < 3000", "COMMIT"] {
             queue.run(text).await;
-            queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
         }
         queue.poll(poll, 3000).await;
-        assert!(queue.all_steps() - before > 5000, "the control: the purge leaves 6,000 dead entries in the index");
     });
 }
 
 /// The idle transaction has spilled a job between any two deleted ones.
 #[test]
-fn polls_do_not_step_over_the_inserts_of_an_idle_transaction() {
+fn polls_find_the_inserts_of_an_idle_transaction_once_it_commits() {
     const SETUP: [&str; 2] =
         ["INSERT INTO job SELECT g, g FROM generate_series(2, 6000, 2) g", "DELETE FROM job WHERE id <> 3000"];
     with_spills(&SETUP, async |queue| {
@@ -289,16 +204,12 @@ fn polls_do_not_step_over_the_inserts_of_an_idle_transaction() {
             ask(&mut idle, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", insert("1, 6000, 2"))).await.unwrap();
             assert!(queue.spills() > spills, "the control");
             for (poll, own) in polls.iter().zip([1, 5999]) {
-                queue.run(poll).await;
-                // In a cluster, reads that the first poll has given up may still run.
-                queue.meter.scenario.env.sleep(Duration::from_millis(10)).await;
-                queue.poll(poll, 3000).await;
+                queue.poll_twice(poll, 3000).await;
                 queue.poll(&format!("{poll} FOR UPDATE SKIP LOCKED"), 3000).await;
                 assert_eq!(ask(&mut idle, poll).await.unwrap(), format!("Int4({own})\nSELECT 1"));
                 queue.poll(poll, 3000).await;
             }
             ask(&mut idle, end).await.unwrap();
-            queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
             for (poll, first) in polls.iter().zip(firsts) {
                 queue.poll(poll, first).await;
             }
@@ -307,14 +218,13 @@ fn polls_do_not_step_over_the_inserts_of_an_idle_transaction() {
 }
 
 #[test]
-fn polls_do_not_step_over_the_purge_of_their_own_transaction() {
+fn polls_follow_the_purge_of_their_own_transaction_and_its_rollbacks() {
     with_spills(&["INSERT INTO job SELECT g, g FROM generate_series(1, 3000) g"], async |queue| {
         let (poll, mut other) = ("SELECT id FROM job ORDER BY due LIMIT 1", queue.meter.session(0, 0));
         let spills = queue.spills();
         queue.run("BEGIN; DELETE FROM job WHERE id < 1000; SAVEPOINT s; DELETE FROM job WHERE id < 3000").await;
         assert!(queue.spills() > spills, "the control");
-        queue.run(poll).await;
-        queue.poll(poll, 3000).await;
+        queue.poll_twice(poll, 3000).await;
         assert_eq!(ask(&mut other, poll).await.unwrap(), "Int4(1)\nSELECT 1");
         queue.poll(poll, 3000).await;
         queue.run(&format!("ROLLBACK TO s; {poll}")).await;
@@ -326,7 +236,7 @@ fn polls_do_not_step_over_the_purge_of_their_own_transaction() {
 
 /// The rows stay live in the tree, because the transaction never spills. Another session adds jobs all the time.
 #[test]
-fn polls_do_not_step_over_the_deletes_in_their_own_buffer() {
+fn polls_follow_the_deletes_in_their_own_buffer() {
     let adjust: Adjust = |options| options.transactions.buffer_bytes_max = 1 << 20;
     with_queue_of(
         || Plan { adjust, ..plan(1) },
@@ -338,7 +248,7 @@ fn polls_do_not_step_over_the_deletes_in_their_own_buffer() {
                     .run(&format!("BEGIN ISOLATION LEVEL {level}; DELETE FROM job WHERE id <= 500; SAVEPOINT s"))
                     .await;
                 let next = "SELECT id FROM job ORDER BY due LIMIT 1 FOR UPDATE SKIP LOCKED";
-                assert!(queue.run(next).await.1 >= 500, "the control: the first poll meets the deletes");
+                queue.poll(next, 501).await;
                 for job in 501..=620 {
                     ask(&mut other, "INSERT INTO job SELECT max(id) + 1, max(id) + 1 FROM job").await.unwrap();
                     let poll = format!("DELETE FROM job WHERE id = ({next}) RETURNING id");
@@ -357,33 +267,27 @@ fn polls_do_not_step_over_the_deletes_in_their_own_buffer() {
 
 /// Another transaction has spilled a job at the head of the queue.
 #[test]
-fn a_poll_does_not_step_over_a_purge_behind_a_job_that_a_savepoint_took_back() {
+fn a_poll_passes_a_purge_behind_a_job_that_a_savepoint_took_back() {
     with_queue(&["INSERT INTO job SELECT g, g FROM generate_series(1, 6000) g"], async |queue| {
         let (poll, mut other) = ("SELECT id FROM job ORDER BY due LIMIT 10", queue.meter.session(0, 0));
         queue.poll(poll, 1).await;
         let spill = "BEGIN; SAVEPOINT s; INSERT INTO job VALUES (0, 0); DELETE FROM job WHERE id > 2000";
         ask(&mut other, spill).await.unwrap();
-        let before = queue.all_steps();
         queue.run("DELETE FROM job WHERE id < 1000").await;
-        queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
         ask(&mut other, "ROLLBACK TO s; COMMIT").await.unwrap();
-        queue.meter.scenario.env.sleep(Duration::from_secs(1)).await;
         queue.poll(poll, 1000).await;
-        assert!(queue.all_steps() - before > 1500, "the control: the purge leaves 2,000 dead entries in the index");
     });
 }
 
 #[test]
-fn polls_of_timers_step_over_few_of_the_cancelled_ones() {
+fn polls_of_timers_pass_the_cancelled_ones() {
     let setup = &["INSERT INTO job SELECT g, g FROM generate_series(1, 2000) g", "DELETE FROM job WHERE id % 200 > 0"];
     with_queue(setup, async |queue| {
         let poll = |now: u32| {
             let next = format!("SELECT id FROM job WHERE due <= {now} ORDER BY due LIMIT 1 FOR UPDATE SKIP LOCKED");
             format!("DELETE FROM job WHERE id = ({next}) RETURNING id")
         };
-        assert!(queue.run(&poll(200)).await.1 > 300, "the control: the first poll meets dead entries");
-        queue.meter.scenario.env.sleep(Duration::from_millis(10)).await;
-        for now in (400..=2000).step_by(200) {
+        for now in (200..=2000).step_by(200) {
             queue.poll(&poll(now), now).await;
         }
     });
@@ -391,7 +295,7 @@ fn polls_of_timers_step_over_few_of_the_cancelled_ones() {
 
 /// These polls read the whole queue.
 #[test]
-fn polls_step_over_few_entries_among_scattered_jobs_that_were_updated_or_are_locked() {
+fn polls_choose_among_scattered_jobs_that_were_updated_or_are_locked() {
     let setup = &[
         "INSERT INTO job SELECT g, g, 0, g FROM generate_series(1, 1800) g",
         "DELETE FROM job WHERE id % 20 > 0",
@@ -406,22 +310,21 @@ fn polls_step_over_few_entries_among_scattered_jobs_that_were_updated_or_are_loc
             )
         };
         let idle = poll("WHERE state = 1 ORDER BY id");
-        queue.run(&idle).await;
-        assert!(queue.all_steps() > 1800, "the control: the first scan meets the deleted jobs");
-        let (result, steps) = queue.run(&idle).await;
-        assert!(result == "DELETE 0" && steps <= STEPS_MAX, "{result}, {steps} steps");
+        for _ in 0..2 {
+            assert_eq!(queue.run(&idle).await, "DELETE 0");
+        }
         for (job, order) in (13..30).zip(["ORDER BY id", "ORDER BY rank"].into_iter().cycle()) {
             queue.poll(&poll(order), 20 * job).await;
         }
         queue.run(&insert("10, 1800, 20")).await;
-        let (_, steps) = queue.run(&idle).await;
-        assert!(steps <= STEPS_MAX, "with new jobs in the gaps: {steps} steps");
+        assert_eq!(queue.run(&idle).await, "DELETE 0");
+        queue.poll(&poll("ORDER BY id"), 10).await;
     });
 }
 
 /// Others insert and delete jobs among the deleted ones and behind them, and poll too.
 #[test]
-fn polls_in_a_long_transaction_do_not_step_over_the_jobs_of_others() {
+fn polls_in_a_long_transaction_do_not_find_the_jobs_of_others() {
     const SETUP: [&str; 2] = [
         "INSERT INTO job SELECT g, g, 0, g FROM generate_series(10, 10000, 10) g",
         "DELETE FROM job WHERE id % 1000 > 0",
@@ -437,37 +340,49 @@ fn polls_in_a_long_transaction_do_not_step_over_the_jobs_of_others() {
             queue.run(&format!("BEGIN ISOLATION LEVEL {level}")).await;
             for round in first..first + 4 {
                 for (poll, tag) in &polls {
-                    let (result, steps) = queue.run(poll).await;
-                    assert!(result.ends_with(tag) && (round == first || steps <= STEPS_MAX), "{poll}: {steps} steps");
+                    assert!(queue.run(poll).await.ends_with(tag), "{poll}, round {round}");
                 }
-                let before = queue.all_steps();
                 for text in [&insert(&format!("{round}, 12000, 30")), "DELETE FROM job WHERE id % 10 > 0", &polls[0].0]
                 {
                     ask(&mut other, text).await.unwrap();
                 }
-                queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
-                assert!(queue.all_steps() - before > 400, "the control: each round leaves 800 dead entries");
             }
             queue.run("COMMIT").await;
         }
     });
 }
 
-/// An idle transaction holds nine of ten jobs, so the claim reads two pages. Its commit validates them as one.
+/// Each poll reads one job further than the one before.
 #[test]
-fn a_serializable_claim_steps_over_few_entries_with_its_commit() {
-    const UPDATE: &str = "UPDATE job SET rank = rank + 1 WHERE id < 10";
-    with_spills(&["INSERT INTO job SELECT g, g, 0, g FROM generate_series(1, 10) g", UPDATE], async |queue| {
-        let mut idle = queue.meter.session(0, 0);
-        ask(&mut idle, "BEGIN ISOLATION LEVEL READ COMMITTED").await.unwrap();
-        for _ in 0..6 {
-            ask(&mut idle, UPDATE).await.unwrap();
+fn polls_take_jobs_that_are_far_apart_in_their_order() {
+    const SETUP: [&str; 2] =
+        ["INSERT INTO job SELECT g, g, 0, g FROM generate_series(1, 5000) g", "DELETE FROM job WHERE id % 100 > 0"];
+    with_queue(&SETUP, async |queue| {
+        let next = "SELECT id FROM job WHERE due <= 10000 ORDER BY due LIMIT 1 FOR UPDATE SKIP LOCKED";
+        queue.poll_twice("SELECT id FROM job ORDER BY due DESC LIMIT 1", 5000).await;
+        queue.poll_twice("SELECT id FROM job ORDER BY rank LIMIT 1", 100).await;
+        for job in 1..=50 {
+            queue.poll(&format!("DELETE FROM job WHERE id = ({next}) RETURNING id"), 100 * job).await;
         }
-        let next = "SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
-        let claim = format!("BEGIN ISOLATION LEVEL SERIALIZABLE; UPDATE job SET state = 1 WHERE id = ({next}); COMMIT");
-        assert!(queue.run(&claim).await.1 >= 20, "the control: the first claim meets the spilled versions");
-        let (_, steps) = queue.run(&claim).await;
-        assert!(steps <= STEPS_MAX, "{steps} steps");
+    });
+}
+
+/// The poller does not scan between the writes of the idle transaction. Then it inserts among the dead entries itself.
+#[test]
+fn a_transaction_finds_only_its_own_jobs_when_it_writes_between_the_writes_of_another() {
+    const SETUP: [&str; 2] =
+        ["INSERT INTO job SELECT g, g FROM generate_series(2, 12000, 2) g", "DELETE FROM job WHERE id < 12000"];
+    with_spills(&SETUP, async |queue| {
+        let (mut idle, poll) = (queue.meter.session(0, 0), "SELECT id FROM job ORDER BY due LIMIT 1");
+        queue.poll(poll, 12000).await;
+        ask(&mut idle, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", insert("1, 12000, 8"))).await.unwrap();
+        let spills = queue.spills();
+        queue.run(&format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", insert("20001, 20200"))).await;
+        assert!(queue.spills() > spills, "the control");
+        ask(&mut idle, &insert("3, 12000, 8")).await.unwrap();
+        queue.poll(poll, 12000).await;
+        queue.run(&insert("11205, 12000, 8")).await;
+        queue.poll(poll, 11205).await;
     });
 }
 
@@ -483,33 +398,11 @@ fn transactions_that_have_spilled_poll_in_turns() {
         for session in &mut sessions[..2] {
             ask(session, "DELETE FROM job WHERE id < 9000").await.unwrap();
         }
-        let before = queue.all_steps();
-        for round in 0..3 {
+        for _ in 0..2 {
             for session in &mut sessions {
-                std::mem::swap(&mut queue.worker, session);
-                match round {
-                    0 => drop(queue.run(poll).await),
-                    _ => queue.poll(poll, 9000).await,
-                }
-                std::mem::swap(&mut queue.worker, session);
-                queue.meter.scenario.env.sleep(Duration::from_millis(10)).await;
+                assert_eq!(ask(session, poll).await.unwrap(), "Int4(9000)\nSELECT 1");
             }
         }
-        assert!(queue.all_steps() - before > 20_000, "the control: the first poll of each meets the dead entries");
-    });
-}
-
-#[test]
-fn a_poll_that_sorts_a_long_queue_takes_one_step_for_each_dead_run() {
-    with_meter(Shape::Single { cores: 1 }, |meter| async move {
-        meter.setup(&[TABLE[0], &insert("1, 3500")]).await;
-        let (mut report, mut queue) = (meter.session(0, 0), Queue { worker: meter.session(0, 0), meter });
-        ask(&mut report, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM job").await.unwrap();
-        queue.run("DELETE FROM job WHERE id % 5 > 0").await;
-        queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
-        let poll = "SELECT id FROM job ORDER BY rank LIMIT 1";
-        queue.run(poll).await;
-        assert_eq!(queue.run(poll).await, ("Int4(5)\nSELECT 1".into(), 699));
     });
 }
 
@@ -531,14 +424,15 @@ fn cursors_history_backups_and_moves_find_the_rows_that_polls_skip() {
             meter.settle().await;
             let mut queue = Queue { worker: meter.session(0, 0), meter };
             let begun = Export::begin_with(door.coordinator.shard(), ExportOptions::default()).await.unwrap();
+            let before = queue.steps();
             queue.run("DELETE FROM job WHERE id NOT BETWEEN 196 AND 205").await;
-            queue.meter.scenario.env.sleep(Duration::from_secs(15)).await;
-            assert!(queue.poll_both_ends(196, 205).await > 400, "the control: the first polls meet the dead entries");
+            queue.poll_both_ends(196, 205).await;
+            assert!(queue.steps() - before > 400, "the control: the first polls meet the dead entries");
             slot.set(Some(finish_export(&door.env, begun).await.unwrap()));
             queue.expect(&past, 400).await;
             assert_eq!(ask(&mut reader, "MOVE ALL IN up").await.unwrap(), "MOVE 399");
 
-            // The upper half leaves, gains rows, and returns to a tree that has a gap in their place.
+            // The upper half leaves, gains rows, and returns to a tree that has a dead range in their place.
             split(&queue.meter.scenario, "job", 200).await;
             settle(&queue.meter.scenario).await;
             queue.expect("job", 10).await;

@@ -61,7 +61,7 @@ fn small_plan(seed: u64, adjust: Adjust) -> Plan {
 }
 
 /// Every read goes to the disk.
-fn without_cache(options: &mut distdb::shard::Options) {
+pub(super) fn without_cache(options: &mut distdb::shard::Options) {
     let memtable_bytes = options.lsm.memtable_bytes;
     let small = lsm::Options { cache_bytes: 0, memtable_bytes, ..lsm::Options::new("", 8 << 20) };
     options.lsm.shared = small.with_shared_memory().shared;

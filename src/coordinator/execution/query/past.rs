@@ -121,7 +121,7 @@ async fn start(scan: &PastScan, parent: &Parent, core: &Core) -> Result<Query> {
     past.keyspaces.iter().for_each(|keyspace| catalog.put_keyspace((**keyspace).clone()));
     context.new_keyspaces.clone_from(&past.keyspaces);
     let place = Place { catalog: &catalog, scratch: core.shard.scratch(), access: parent.access.clone() };
-    let view = ReadView { is_repeated: true, ..ReadView::of_past(past.time.snapshot) };
+    let view = ReadView::of_past(past.time.snapshot);
     let mut query = Query::new(&scan.plan, Arc::new(context), view, Some(snapshot), place, None)?;
     (query.in_background, query.deadline) = (parent.in_background, parent.deadline);
     Ok(query)

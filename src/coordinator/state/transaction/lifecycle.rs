@@ -73,7 +73,6 @@ impl Connection {
         self.granted.start_statement(self.transaction.as_ref().map(|open| open.kv.mark()));
         let Some(open) = &mut self.transaction else { return };
         open.kv.set_level(self.settings.level());
-        open.kv.is_block = open.explicit;
         open.kv.forget_statement_locks();
         open.earlier_statements = open.kv.statement();
         open.end_statement_snapshot();

@@ -38,7 +38,7 @@ use crate::{
         calls::{FragmentReply, Probe},
         probe::{RANGES_MAX, ranges, with_snapshot},
     },
-    storage::lsm::{Direction, Purpose, Step, Usage},
+    storage::lsm::{Direction, Step},
     txn::{Broken, Failure, ReadView},
 };
 use reply::Reply;
@@ -207,7 +207,7 @@ fn read_at_once(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec
     let must_be_latest = must_be_latest(&part.tablet.fragments, call);
     at_once(pin!(check_part(part, layout, call, must_be_latest)))??;
     let (part, mut reply) = (&*part, Reply::new(layout, call, must_be_latest));
-    let (transactions, mut usage) = (&part.tablet.transactions, usage_of(call, layout));
+    let transactions = &part.tablet.transactions;
     let direction = if call.reverse { Direction::Backward } else { Direction::Forward };
     layout.each_range(call, &part.positions, &mut |range| {
         if reply.is_full() {
@@ -217,7 +217,6 @@ fn read_at_once(part: &mut Part, layout: Layout<'_>, call: &Probe) -> Result<Vec
         }
         let mut cursor = transactions.try_cursor(&call.view, range, direction);
         let cursor = cursor.as_mut().ok_or(Halt::Waits)?;
-        cursor.set_usage(usage.take());
         while !reply.is_full() {
             match cursor.try_next()? {
                 Step::Entry if reply.seen < ENTRIES_AT_ONCE_MAX => {
@@ -247,7 +246,7 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
     }
     let (mut position, mut reply) =
         (Position::new(ranges, true, call.reverse), Reply::new(layout, call, must_be_latest));
-    (position.unread, position.usage) = (unread(call), usage_of(call, layout));
+    position.unread = unread(call);
     while !reply.is_full() && position.advance(parts, call.view).await? {
         // The read of a row may wait for a commit.
         position.release_permit();
@@ -270,11 +269,6 @@ async fn read(fragments: &Fragments, parts: &mut [Part], layout: Layout<'_>, cal
 #[inline]
 fn is_page(call: &Probe) -> bool {
     (2..=PAGE_ENTRIES_MAX).contains(&(call.limit as usize))
-}
-
-#[inline]
-fn usage_of(call: &Probe, layout: Layout<'_>) -> Usage {
-    Usage::new(if is_page(call) { Purpose::Page } else { Purpose::Scan }, layout.entries.tablets().len())
 }
 
 /// The columns whose long values the caller does not need.

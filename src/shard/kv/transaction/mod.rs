@@ -99,7 +99,7 @@ pub struct Transaction {
     snapshot: Option<Rc<Snapshot>>,
     /// The only database that it uses, if that is known. Its snapshots then hold back no other.
     pub database: Option<DatabaseId>,
-    /// Its client may keep it open for many statements.
+    /// Its key-value client may keep it open for many calls.
     pub is_block: bool,
     reads: ReadSet,
     /// Tablets that hold writes, and so take part in the commit.

@@ -28,8 +28,7 @@ impl Transaction {
         let snapshot =
             self.snapshot.get_or_insert_with(|| Rc::new(own.snapshots().begin_in(self.database))).timestamp();
         let transaction = (!self.participants.is_empty()).then_some(self.id);
-        let is_repeated = self.is_block && self.level != Level::ReadCommitted;
-        ReadView { transaction, statement: self.statement + 1, is_repeated, ..ReadView::at(snapshot) }
+        ReadView { transaction, statement: self.statement + 1, ..ReadView::at(snapshot) }
     }
 
     /// Between two statements under READ COMMITTED: the next read takes a new snapshot, and earlier reads no longer count.
@@ -63,7 +62,7 @@ impl Transaction {
         }
         let (view, latest) =
             (self.view(), Rc::new(self.kv.router().tablets().own().snapshots().begin_in(self.database)));
-        Ok((ReadView { snapshot: latest.timestamp(), is_repeated: false, ..view }, latest))
+        Ok((ReadView { snapshot: latest.timestamp(), ..view }, latest))
     }
 
     /// Where the reads of a serializable transaction are recorded.

@@ -99,7 +99,7 @@ struct Inner {
     capacity_bytes: usize,
     /// Taken by what others pin on the cache's account.
     reserved_bytes: usize,
-    /// Taken by the blocks of resident storages, and by gaps.
+    /// Taken by the blocks of resident storages.
     displaced_bytes: usize,
     slots: Vec<Slot>,
     free: Vec<u32>,

@@ -8,16 +8,10 @@
 //! It waits until the horizon has passed all that was written by then, flushes the memtable, and compacts the affected key ranges.
 //! After each cleanup the task rests, so that cleanups take at most a tenth of the time.
 
-use super::cursor::{GapBudget, Gaps, Watches};
 use super::{
-    engine::Engine, head::head_of, memtable::Sample, resident::storage_range, retention::Retention,
-    sample::bytes_of_key,
+    cursor::DeadRanges, engine::Engine, head::head_of, memtable::Sample, resident::storage_range, sample::bytes_of_key,
 };
-use crate::{
-    base::{boxed::boxed, time::Timestamp},
-    env::signal::Signal,
-    error::Result,
-};
+use crate::{base::boxed::boxed, env::signal::Signal, error::Result};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -46,24 +40,24 @@ const MEMTABLE_SAMPLES: usize = 256;
 /// How often a waiting cleanup checks the horizon.
 const HORIZON_POLL: Duration = Duration::from_millis(500);
 /// The task rests this many times as long as a cleanup took.
-pub(super) const REST_FACTOR: u32 = 9;
+const REST_FACTOR: u32 = 9;
 /// After every key.
 pub const KEY_MAX: &[u8] = &[0xFF; 16];
 
 /// A key range, both ends included, and the dead entries that were met in it.
-struct DeadRange {
+struct SkippedRange {
     start: Vec<u8>,
     end: Vec<u8>,
     entries: u64,
 }
 
-/// Dead ranges by the prefix of their first key, which names an index and a bucket.
+/// Such ranges by the prefix of their first key, which names an index and a bucket.
 #[derive(Default)]
-struct DeadRanges(BTreeMap<u64, DeadRange>);
+struct SkippedRanges(BTreeMap<u64, SkippedRange>);
 
-impl DeadRanges {
+impl SkippedRanges {
     fn add(&mut self, start: &[u8], end: &[u8], entries: u64) {
-        let new = || DeadRange { start: start.to_vec(), end: end.to_vec(), entries: 0 };
+        let new = || SkippedRange { start: start.to_vec(), end: end.to_vec(), entries: 0 };
         let range = self.0.entry(head_of(start, 0)).or_insert_with(new);
         range.entries += entries;
         if start < range.start.as_slice() {
@@ -81,19 +75,17 @@ impl DeadRanges {
 }
 
 /// What readers and writers tell the cleanup task of one tree.
+#[derive(Default)]
 pub struct Cleanup {
     /// Where scans need not look until the dead entries are removed.
-    pub gaps: Gaps,
-    pub watches: Watches,
+    pub dead_ranges: Rc<DeadRanges>,
     /// Since the last cleanup.
-    ranges: RefCell<DeadRanges>,
+    ranges: RefCell<SkippedRanges>,
     skipped: Cell<u64>,
     /// The estimated cost of a cleanup, in skipped entries.
     skipped_max: Cell<u64>,
     /// Dead entries that cursors have skipped since the tree was opened.
     pub skipped_total: Cell<u64>,
-    /// The same for lookaheads, whose steps are no statement's cost.
-    pub lookahead_total: Cell<u64>,
     /// Bytes written to resident storages since the last cleanup of them.
     resident_written: Cell<usize>,
     is_resident_due: Cell<bool>,
@@ -105,30 +97,6 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    /// The tree has versions up to `newest`.
-    pub fn new(retention: Rc<Retention>, newest: Timestamp, budget: Rc<GapBudget>) -> Cleanup {
-        Cleanup {
-            gaps: Gaps::new(retention, newest, budget),
-            watches: Watches::default(),
-            ranges: RefCell::default(),
-            skipped: Cell::new(0),
-            skipped_max: Cell::new(0),
-            skipped_total: Cell::new(0),
-            lookahead_total: Cell::new(0),
-            resident_written: Cell::new(0),
-            is_resident_due: Cell::new(false),
-            has_new_deletes: Cell::new(false),
-            is_parked: Cell::new(false),
-            wanted: Signal::default(),
-        }
-    }
-
-    /// Provisional versions were decided. Lookaheads find the dead entries again that polls have skipped until now.
-    pub fn note_decision(&self) {
-        self.gaps.forget_decided(|gap| self.watches.note_lost(gap));
-        self.watches.note_decision();
-    }
-
     /// A cursor has skipped more dead entries than it found live ones, in `start..=end`.
     pub fn note_skipped(&self, start: &[u8], end: &[u8], entries: u64) {
         self.ranges.borrow_mut().add(start, end, entries);
@@ -143,8 +111,7 @@ impl Cleanup {
     }
 
     /// A tombstone was written. Even one may hide a long row.
-    pub fn note_delete(&self, key: &[u8]) {
-        self.watches.note_delete(key);
+    pub fn note_delete(&self) {
         if !self.has_new_deletes.replace(true) && self.is_parked.replace(false) {
             self.wanted.set();
         }
@@ -179,12 +146,7 @@ type Ranges = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Runs until it is cancelled. It writes no files, so that may happen at any point.
 pub async fn run(engine: Rc<Engine>) {
-    // A cleanup may wait hours for the horizon, and lookaheads must go on.
-    futures_lite::future::or(super::cursor::look_ahead_when_due(&engine), clean_when_due(&engine)).await;
-}
-
-async fn clean_when_due(engine: &Engine) {
-    let cleanup = &engine.cleanup;
+    let (engine, cleanup) = (&*engine, &engine.cleanup);
     let mut examined_at = 0;
     loop {
         let (wanted, written) = (cleanup.wanted.wait(), engine.applied_bytes.get());
@@ -226,7 +188,7 @@ fn skipped_ranges(engine: &Engine) -> Option<Ranges> {
         return None;
     }
     let (all, skipped) = (cleanup.ranges.borrow(), cleanup.skipped.get());
-    let ranges: Vec<&DeadRange> = all.0.values().filter(|range| range.entries * MINOR_SHARE >= skipped).collect();
+    let ranges: Vec<&SkippedRange> = all.0.values().filter(|range| range.entries * MINOR_SHARE >= skipped).collect();
     let mut rewritten = engine.current().active.len() as u64;
     for (level, tables) in engine.state.borrow().levels.iter().enumerate() {
         // A flushed memtable may span all keys, and drags the first two levels along.
@@ -250,7 +212,7 @@ async fn deleted_in_memtable(engine: &Engine) -> Option<Ranges> {
     if !(is_mostly_dead || has_new_deletes && hides_many_bytes(engine, &samples).await) {
         return None;
     }
-    let mut ranges = DeadRanges::default();
+    let mut ranges = SkippedRanges::default();
     for sample in samples.iter().filter(|sample| sample.entry.value.is_none()) {
         ranges.add(sample.entry.key, sample.entry.key, 1);
     }
@@ -303,20 +265,14 @@ async fn clean(engine: &Engine, mut ranges: Ranges) -> Result<()> {
     compact(engine, ranges).await
 }
 
-async fn compact(engine: &Engine, mut ranges: Ranges) -> Result<()> {
-    let (began, cleanup, retention) = (engine.env.now(), &engine.cleanup, &engine.options.retention);
-    let (horizon, later) = (retention.horizon.get(), retention.later.now());
-    // A scan reports all entries of the gaps that it passes, also those outside its range.
-    ranges.iter_mut().for_each(|(first, last)| cleanup.gaps.extend_range(first, last));
+async fn compact(engine: &Engine, ranges: Ranges) -> Result<()> {
+    let (began, cleanup) = (engine.env.now(), &engine.cleanup);
     let outcome = async {
         engine.seal();
         engine.sealed_flushed().await?;
         engine.compact_ranges(&ranges).await
     };
     let outcome = outcome.await;
-    if outcome.is_ok() {
-        cleanup.gaps.note_cleanup(&ranges, |key| horizon.max(later.of_key(key)));
-    }
     cleanup.ranges.take();
     cleanup.skipped.take();
     cleanup.skipped_max.take();

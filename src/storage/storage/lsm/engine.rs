@@ -127,7 +127,7 @@ impl Engine {
         Engine {
             env: env.clone(),
             account: Account::new(store.memory.clone()),
-            cleanup: Rc::new(Cleanup::new(options.retention.clone(), newest, store.memory.gaps.clone())),
+            cleanup: Rc::default(),
             recent: RecentWrites::default(),
             warming: Warming::default(),
             newest_applied: Cell::default(),
@@ -174,10 +174,8 @@ impl Engine {
             self.store.tables_changed(snapshot.version.newest());
             self.long.forget(&self.gone.borrow());
             self.long.note_tables(&snapshot.version);
-            let (horizon, later) = (self.options.retention.horizon.get(), self.options.retention.later.now());
-            self.cleanup.gaps.note_new_sstables(&self.gone.borrow(), |key| horizon.max(later.of_key(key)));
         }
-        self.cleanup.gaps.trace.note_new_state(!Rc::ptr_eq(&snapshot.active, &self.snapshot.borrow().active));
+        self.cleanup.dead_ranges.note_new_state();
         let snapshot = Rc::new(snapshot);
         let mut history = self.history.borrow_mut();
         history.push(Rc::downgrade(&snapshot));
@@ -222,12 +220,10 @@ impl Engine {
                 Some(_) => active.note_provisional(at),
                 None => last_commit = last_commit.max(at),
             }
-            let (undecided, row_lists) = (self.cleanup.gaps.note_batch(at), self.cleanup.gaps.row_lists.wanting(at));
             let counted = writes.into_iter().inspect(|&(key, value)| {
-                self.cleanup.gaps.note_write(key, &undecided);
-                row_lists.inspect(|lists| lists.note_write(key, at, value.is_some()));
+                self.cleanup.dead_ranges.note_write(key);
                 if value.is_none() {
-                    self.cleanup.note_delete(key);
+                    self.cleanup.note_delete();
                 }
                 if !is_bookkeeping(key) {
                     self.last_commit.set(last_commit);
@@ -371,7 +367,7 @@ impl Engine {
         self.newest_applied.update(|newest| newest.max(at));
         resident::count_resident(self, &memtable);
         self.recent.note_bulk(&memtable);
-        self.cleanup.gaps.note_bulk(&memtable);
+        self.cleanup.dead_ranges.note_load(|first, last| memtable.touches(first, last));
         self.push_sealed(&self.current(), memtable);
     }
 

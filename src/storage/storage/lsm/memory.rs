@@ -1,4 +1,4 @@
-//! The memory that the LSM trees of a core share: one block cache, one memtable budget, and the bounds on gaps and resident data.
+//! The memory that the LSM trees of a core share: one block cache, one memtable budget, and the bound on resident data.
 //!
 //! A tree seals its memtable when that alone is full. In addition, when the active memtables of all trees together pass
 //! one and a half full ones, the largest is sealed. Writers of every tree wait once all memtables, sealed ones included, pass two
@@ -10,9 +10,7 @@ mod recycler;
 
 pub(super) use recycler::Recycler;
 
-use super::{
-    cache::Cache, cursor::GapBudget, engine::Engine, memtable::Memtable, options::Options, spare::Spare, throttle,
-};
+use super::{cache::Cache, engine::Engine, memtable::Memtable, options::Options, spare::Spare, throttle};
 use crate::{
     base::{ids::StorageId, sqlstate::SqlState},
     error::{Error, Result},
@@ -55,7 +53,6 @@ pub struct ReadCounts {
 pub struct SharedMemory {
     pub(super) cache: Cache,
     pub(super) spare: Rc<Spare>,
-    pub(super) gaps: Rc<GapBudget>,
     recycler: Rc<Recycler>,
     /// Blocks that readers fetched ahead and hold.
     pub(super) ahead_bytes: Cell<usize>,
@@ -75,10 +72,9 @@ pub struct SharedMemory {
 
 impl SharedMemory {
     pub(super) fn new(options: &Options) -> Rc<SharedMemory> {
-        Rc::new_cyclic(|memory| SharedMemory {
+        Rc::new(SharedMemory {
             cache: Cache::new(options.cache_bytes),
             spare: Rc::default(),
-            gaps: Rc::new(GapBudget::new(memory.clone(), options.cache_bytes)),
             recycler: Rc::new(Recycler::new(options.memtable_bytes)),
             ahead_bytes: Cell::new(0),
             cache_bytes: options.cache_bytes,
@@ -102,10 +98,8 @@ impl SharedMemory {
     }
 
     /// To be called twice a second. Frees the memory of flushed memtables once writes have stopped for a minute.
-    /// It also returns the memory of ended gaps to the block cache.
     pub fn tick(&self) {
         self.recycler.tick();
-        self.gaps.tick();
     }
 
     /// What the cursors of all trees have done.
@@ -199,14 +193,8 @@ impl SharedMemory {
     /// Changes the count of pinned bytes. They displace cached blocks once both together pass the ceiling.
     pub(super) fn update_pinned(&self, change: impl FnOnce(usize) -> usize) {
         self.pinned_bytes.update(change);
-        self.resize_cache();
-    }
-
-    /// Makes the block cache give way to pinned blocks and to gaps.
-    pub(super) fn resize_cache(&self) {
         let total = self.cache_bytes.max(self.pinned_bytes_max());
-        let by_pinned = (self.cache_bytes + self.pinned_bytes.get()).saturating_sub(total);
-        self.cache.set_displaced(by_pinned + self.gaps.taken_from_cache());
+        self.cache.set_displaced((self.cache_bytes + self.pinned_bytes.get()).saturating_sub(total));
     }
 
     /// A number that tells a tree's blocks from those of every other tree.

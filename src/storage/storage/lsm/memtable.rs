@@ -422,14 +422,6 @@ impl MemoryCursor {
         self.place = found.and_then(|position| tree.place(position));
     }
 
-    /// Goes to a version of a key that the view sees. If the first at its snapshot is none, goes to the last version up to that key.
-    pub(super) fn seek_back_to(&mut self, key: &[u8], (view, provisional): (&View, &Provisional)) {
-        self.seek(key, view.snapshot);
-        if !self.entry().is_some_and(|it| it.key == key && view.sees(it.timestamp, provisional).is_some()) {
-            self.seek_before(Some((key, Timestamp::MIN)));
-        }
-    }
-
     /// The next version.
     #[inline]
     pub fn advance(&mut self) {

@@ -118,16 +118,6 @@ impl Source {
         }
     }
 
-    /// See [`Merge::skip_back_to`]. [`Source::arrive`] must follow.
-    fn skip_back_to(&mut self, bound: &[u8], seen_by: (&View, &Provisional)) -> Result<()> {
-        let (Source::Memory(source), Some((0, key))) = (&mut *self, bound.split_last()) else {
-            return self.skip_to(bound, Timestamp::MAX);
-        };
-        source.cursor.seek_back_to(key, seen_by);
-        (source.started, source.same_key) = (false, false);
-        Ok(())
-    }
-
     /// Goes to the first entry, or to the one it waited for.
     fn arrive(&mut self) -> Result<Walk> {
         match self {
@@ -286,20 +276,11 @@ impl Merge {
     /// Makes the next step go to the first version at or after (`bound`, `at`), or, backward, to the last before it. The merge must
     /// stand on a version that this passes.
     pub fn skip_to(&mut self, bound: &[u8], at: Timestamp) -> Result<()> {
-        self.skip_by((bound, at), |source| source.skip_to(bound, at))
-    }
-
-    /// Backward: like `skip_to` for all versions of `bound`, but may also pass those of the key before it that a newer one hides from the view.
-    pub fn skip_back_to(&mut self, bound: &[u8], seen_by: (&View, &Provisional)) -> Result<()> {
-        self.skip_by((bound, Timestamp::MAX), |source| source.skip_back_to(bound, seen_by))
-    }
-
-    fn skip_by(&mut self, (bound, at): (&[u8], Timestamp), skip: impl Fn(&mut Source) -> Result<()>) -> Result<()> {
         while let Some(&top) = self.order.first()
             && let source = &mut self.sources[top as usize]
             && source.key().cmp(bound).then_with(|| at.cmp(&source.timestamp())).is_lt() == self.forward
         {
-            skip(source)?;
+            source.skip_to(bound, at)?;
             self.waiting.push(self.order.remove(0));
         }
         self.last = None;

@@ -73,7 +73,7 @@ pub use bulk::{Bulk, BulkRow, Installed, Look};
 pub use changes::{
     CommittedVersion, VersionCursor, VersionPage, VersionQuery, VersionReader, VersionSource, last_commit,
 };
-pub use cursor::{Cursor, Direction, EmptyRanges, Purpose, Range, Readers, Step, Unseen, Usage, WriteMark};
+pub use cursor::{Cursor, Direction, Range, Step};
 pub use deleted::DeletedRange;
 pub use file::{OnDamage, Table};
 pub use image::{Arriving, Image, Imaging, clear, is_tree};
@@ -365,15 +365,9 @@ impl Lsm {
     }
 
     /// Walks a range of user keys. Split rows need a [`Joiner`].
-    pub fn cursor(&self, view: View, range: Range, direction: Direction) -> Cursor {
-        self.cursor_for((view, false), range, direction)
-    }
-
-    /// The same for a view, and whether its transaction may scan again at this snapshot. The tree then remembers where the first rows are.
     #[inline]
-    pub fn cursor_for(&self, reader: (View, bool), range: Range, direction: Direction) -> Cursor {
-        let engine = self.engine();
-        Cursor::new(engine, reader, range, direction, engine.options.read_ahead_bytes)
+    pub fn cursor(&self, view: View, range: Range, direction: Direction) -> Cursor {
+        Cursor::new(self.engine(), view, range, direction)
     }
 
     /// Walks over the newest versions from a key on, deleted ones too. Keys that were not written after `since` may be missing.
@@ -391,15 +385,9 @@ impl Lsm {
         found
     }
 
-    /// Must get all provisional versions of a transaction before a new one is written, and after a rollback, or it loses its gaps.
-    pub fn note_own_versions(&self, own: &Rc<[Timestamp]>) {
-        self.engine().cleanup.gaps.note_own_versions(own);
-    }
-
-    /// Tells that provisional versions were decided: what they are in can be settled, and gaps lose their keys or end.
+    /// Tells that provisional versions were decided: what they are in can be settled.
     pub fn note_decisions(&self) {
         self.engine().compaction_wanted.set();
-        self.engine().cleanup.note_decision();
     }
 
     /// The latest time that all of a table counts as written at.

@@ -10,18 +10,12 @@
 //! - Between a provisional version and its commit time no other transaction writes the same key, so ordering the versions
 //!   of a key by the timestamp they were written at and by commit time is the same.
 
-mod writers;
-
-use crate::base::ids::{IndexId, StorageId, TransactionId};
+use crate::base::ids::{IndexId, StorageId};
 use crate::base::key;
 use crate::base::time::Timestamp;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::{ops::RangeInclusive, rc::Rc};
-pub(super) use writers::{WriterSet, Writers};
-
-/// [`Provisional::decided_after`] knows so many of the last decisions.
-const DECISIONS_MAX: usize = 64;
 
 /// What became of the transaction that wrote a provisional version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,42 +28,15 @@ pub enum Resolution {
     Aborted,
 }
 
-/// The most that may have happened to the provisional versions in a range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Decided {
-    Nothing,
-    Rollback,
-    Commit,
-}
-
-/// The commit or the rollback of some versions.
-#[derive(Clone, Debug)]
-struct Decision {
-    versions: RangeInclusive<Timestamp>,
-    writer: WriterSet,
-    committed: Option<Timestamp>,
-}
-
 /// Provisional versions by the timestamp they were written at. Nearly always empty.
 #[derive(Clone, Debug, Default)]
 pub struct Provisional {
     map: BTreeMap<Timestamp, Resolution>,
-    /// Counts the commits and rollbacks.
-    decisions: u64,
-    /// The last ones. The latest is the first.
-    decided: VecDeque<Decision>,
-    writers: Writers,
     last_commit: Timestamp,
 }
 
 impl Provisional {
-    /// Registers an open version. All versions that one reader takes for its own must have the same transaction.
-    pub fn open(&mut self, at: Timestamp, transaction: TransactionId) {
-        self.set(at, Resolution::Open);
-        self.writers.add(at, transaction);
-    }
-
-    /// Registers a version whose transaction is not known, or tells what became of one.
+    /// Registers a version, or tells what became of one.
     pub fn set(&mut self, at: Timestamp, resolution: Resolution) {
         self.set_all(&[at], resolution);
     }
@@ -77,74 +44,16 @@ impl Provisional {
     /// The same for the versions of one transaction.
     pub fn set_all(&mut self, versions: &[Timestamp], resolution: Resolution) {
         self.map.extend(versions.iter().map(|version| (*version, resolution)));
-        if resolution != Resolution::Open
-            && let Some((oldest, newest)) = versions.iter().min().zip(versions.iter().max())
+        if let Resolution::Committed(at) = resolution
+            && !versions.is_empty()
         {
-            self.decided.truncate(DECISIONS_MAX - 1);
-            let committed = if let Resolution::Committed(at) = resolution { Some(at) } else { None };
-            let writer = versions.iter().fold(WriterSet::default(), |all, at| all | self.writers.remove(*at));
-            self.decided.push_front(Decision { versions: *oldest..=*newest, writer, committed });
-            self.decisions += 1;
-            self.last_commit = self.last_commit.max(committed.unwrap_or_default());
+            self.last_commit = self.last_commit.max(at);
         }
     }
 
     /// The latest commit of any provisional version, also of a forgotten one.
     pub(super) fn last_commit(&self) -> Timestamp {
         self.last_commit
-    }
-
-    /// The number of the last decision.
-    #[inline]
-    pub fn last_decision(&self) -> u64 {
-        self.decisions
-    }
-
-    #[inline]
-    pub(super) fn writers(&self) -> &Writers {
-        &self.writers
-    }
-
-    /// What may have happened to the versions of some writers in the range, after the decision of that number.
-    pub(super) fn decided_after(&self, versions: RangeInclusive<Timestamp>, writers: WriterSet, after: u64) -> Decided {
-        self.decided_between(versions, writers, (after, self.decisions))
-    }
-
-    /// The same up to the decision `last`.
-    #[inline]
-    pub(super) fn decided_between(
-        &self,
-        versions: RangeInclusive<Timestamp>,
-        writers: WriterSet,
-        (after, last): (u64, u64),
-    ) -> Decided {
-        let later = (self.decisions - after) as usize;
-        if later > self.decided.len() {
-            return Decided::Commit;
-        }
-        let decided = self.decided.iter().take(later).skip((self.decisions - last) as usize);
-        let overlaps = |it: &&Decision| it.versions.start() <= versions.end() && versions.start() <= it.versions.end();
-        let within = decided.filter(overlaps).filter(|it| it.writer.may_overlap(writers));
-        within.map(|it| it.committed.map_or(Decided::Rollback, |_| Decided::Commit)).max().unwrap_or(Decided::Nothing)
-    }
-
-    /// The transactions of the decisions after that of this number.
-    pub(super) fn writers_decided_after(&self, after: u64) -> WriterSet {
-        let later = (self.decisions - after) as usize;
-        let forgotten = if later > self.decided.len() { WriterSet::UNKNOWN } else { WriterSet::default() };
-        self.decided.iter().take(later).fold(forgotten, |all, it| all | it.writer)
-    }
-
-    /// Whether a decision after that of this number may be a commit that the snapshot sees.
-    pub fn may_have_committed_by(&self, snapshot: Timestamp, after: u64) -> bool {
-        let later = (self.decisions - after) as usize;
-        later > self.decided.len()
-            || self.decided.iter().take(later).any(|it| it.committed.is_some_and(|at| at <= snapshot))
-    }
-
-    /// No provisional version is newer.
-    pub fn newest(&self) -> Timestamp {
-        self.map.last_key_value().map_or(Timestamp::MIN, |(at, _)| *at)
     }
 
     /// Forgets a version that `Lsm::provisionals` no longer lists.
@@ -244,8 +153,7 @@ const SEARCHES_MAX: u32 = 64;
 pub struct View {
     /// Versions committed up to this time.
     pub snapshot: Timestamp,
-    /// Provisional versions of the reader's own transaction, ascending, seen as well. Usually empty. A cursor needs all that
-    /// the transaction has written up to the last of them.
+    /// Provisional versions of the reader's own transaction, ascending, seen as well. Usually empty.
     pub own: Rc<[Timestamp]>,
 }
 
@@ -266,11 +174,6 @@ impl View {
             }
             Some(Resolution::Aborted) => None,
         }
-    }
-
-    /// Whether it sees a version, or will if that commits early enough.
-    pub fn may_see(&self, version: Timestamp) -> bool {
-        version <= self.snapshot || self.own.binary_search(&version).is_ok()
     }
 
     /// The times around a version at which it sees none, if that version is after its snapshot and not its own.
@@ -296,7 +199,7 @@ impl View {
             if low >= high {
                 break;
             }
-            // A search at the top often ends it. The others halve a pile.
+            // A search at the top often ends it. The others halve the interval.
             let at = if search < 2 || search % 2 == 1 { high } else { high - (high - low) / 2 };
             match find(Timestamp(at)).filter(|(found, _)| found.0 > low) {
                 Some((found, _)) if self.sees(found, provisional).is_none() => high = found.0 - 1,
@@ -332,23 +235,6 @@ mod tests {
         assert_eq!(seen(&View::at(Timestamp(8))), [4, 8]);
         assert_eq!(seen(&View::at(Timestamp(9))), [4, 6, 8, 9]);
         assert_eq!(seen(&View { snapshot: Timestamp(4), own: Rc::from([Timestamp(5)]) }), [4, 5]);
-    }
-
-    #[test]
-    fn a_decision_that_is_forgotten_may_be_the_commit_of_any_version() {
-        use Decided::{Commit, Nothing, Rollback};
-        let mut provisional = Provisional::default();
-        let decided = |it: &Provisional, after| {
-            [4, 5, 7, 8].map(|at| it.decided_after(Timestamp(at)..=Timestamp(at), WriterSet::UNKNOWN, after))
-        };
-        provisional.set_all(&[Timestamp(5), Timestamp(7)], Resolution::Open);
-        assert_eq!(decided(&provisional, 0), [Nothing; 4]);
-        provisional.set_all(&[Timestamp(7), Timestamp(5)], Resolution::Aborted);
-        (1..DECISIONS_MAX as u64).for_each(|at| provisional.set(Timestamp(100 + at), Resolution::Aborted));
-        assert_eq!(decided(&provisional, 0), [Nothing, Rollback, Rollback, Nothing]);
-        provisional.set(Timestamp(8), Resolution::Committed(Timestamp(9)));
-        assert_eq!(decided(&provisional, 0), [Commit; 4]);
-        assert_eq!(decided(&provisional, 1), [Nothing, Nothing, Nothing, Commit]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The memory of a core's finished cursors, so that a short scan allocates none of its own.
 
-use super::{cursor::Runs, lookup::Scratch, merge::Merge, run::RunCursor};
+use super::{merge::Merge, run::RunCursor};
 use std::cell::RefCell;
 
 const MERGES_MAX: usize = 4;
@@ -13,13 +13,9 @@ const RUN_BYTES_MAX: usize = 2 << 10;
 pub struct Spare {
     merges: RefCell<Vec<Merge>>,
     runs: RefCell<Vec<BoxedRun>>,
-    dead_runs: RefCell<Vec<DeadRuns>>,
-    /// For the cursors that look up their keys.
-    pub scratch: RefCell<Scratch>,
 }
 
 type BoxedRun = Box<RunCursor>;
-type DeadRuns = Box<Runs>;
 
 impl Spare {
     /// A merge without sources.
@@ -30,18 +26,6 @@ impl Spare {
     /// A run to [restart](RunCursor::restart).
     pub fn run(&self) -> BoxedRun {
         self.runs.borrow_mut().pop().unwrap_or_default()
-    }
-
-    /// Empty buffers for the runs of dead keys that a scan passes.
-    pub fn dead_runs(&self) -> DeadRuns {
-        self.dead_runs.borrow_mut().pop().unwrap_or_default()
-    }
-
-    pub fn give_back_dead_runs(&self, runs: DeadRuns) {
-        let mut kept = self.dead_runs.borrow_mut();
-        if kept.len() < MERGES_MAX {
-            kept.push(runs);
-        }
     }
 
     pub fn give_back(&self, mut merge: Merge) {

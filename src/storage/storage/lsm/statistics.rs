@@ -25,7 +25,7 @@ pub struct Statistics {
     /// At which writers are slowed the most.
     pub memtable_bytes_max: u64,
     pub sealed_memtables: u64,
-    /// Blocks in the cache, and the pinned blocks and gaps on its account.
+    /// Blocks in the cache, and the pinned blocks on its account.
     pub cache_bytes: u64,
     pub cache_bytes_max: u64,
     pub cache_hits: u64,
@@ -53,10 +53,8 @@ pub struct Statistics {
     /// Data of resident storages, and its bound.
     pub resident_bytes: u64,
     pub resident_bytes_max: u64,
-    /// Old, newer, deleted and uncommitted versions that finished cursors have stepped over, without those of lookaheads.
+    /// Old, newer, deleted and uncommitted versions that finished cursors have stepped over.
     pub skipped_entries: u64,
-    /// Those of lookaheads.
-    pub lookahead_entries: u64,
 }
 
 impl Statistics {
@@ -69,7 +67,6 @@ impl Statistics {
         self.memtable_bytes += other.memtable_bytes;
         self.sealed_memtables += other.sealed_memtables;
         self.skipped_entries += other.skipped_entries;
-        self.lookahead_entries += other.lookahead_entries;
         self.metadata_bytes += other.metadata_bytes;
         self.entries += other.entries;
         self.tombstones += other.tombstones;
@@ -113,7 +110,7 @@ impl Engine {
             memtable_bytes: debt.memtable_bytes as u64,
             memtable_bytes_max: memory.memtable_bytes_max() as u64,
             sealed_memtables: self.snapshot.borrow().sealed.len() as u64,
-            cache_bytes: (cache.bytes + cache.reserved_bytes + memory.gaps.taken_from_cache()) as u64,
+            cache_bytes: (cache.bytes + cache.reserved_bytes) as u64,
             cache_bytes_max: memory.cache_bytes_max() as u64,
             cache_hits: cache.hits,
             cache_misses: cache.misses,
@@ -134,7 +131,6 @@ impl Engine {
             resident_bytes: memory.resident_bytes() as u64,
             resident_bytes_max: memory.resident_bytes_max() as u64,
             skipped_entries: self.cleanup.skipped_total.get(),
-            lookahead_entries: self.cleanup.lookahead_total.get(),
         }
     }
 }

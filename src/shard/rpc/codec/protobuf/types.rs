@@ -82,7 +82,7 @@ embedded! {
 }
 
 // Reads.
-message!(ReadView { 1 snapshot, 2 transaction, 3 statement, 4 schema, 5 expected, 6 is_repeated });
+message!(ReadView { 1 snapshot, 2 transaction, 3 statement, 4 schema, 5 expected });
 enumeration!(Expected { 1 Nothing, 2 Open });
 message!(SchemaVersion { 1 catalog, 2 table });
 message!(BatchView { 1 snapshot, 2 is_latest, 3 catalog });
@@ -183,5 +183,5 @@ message!(LsmStatistics {
     7 cache_misses, 8 ahead_bytes, 9 metadata_bytes, 10 levels, 11 level_zero_depth, 12 entries, 13 tombstones,
     14 flushes, 15 compactions, 16 moves, 17 compaction_bytes_read, 18 compaction_bytes_written,
     19 throttled_micros, 20 disk_bytes_read, 21 disk_bytes_written, 22 resident_bytes, 23 resident_bytes_max,
-    24 skipped_entries, 25 lookahead_entries,
+    24 skipped_entries,
 });

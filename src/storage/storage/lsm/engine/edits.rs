@@ -141,7 +141,8 @@ impl Engine {
             self.at_rest.set(false);
             if flushed.is_empty() && !added.is_empty() {
                 // The rows of an ingested SSTable appear only now.
-                added.values().for_each(|table| self.cleanup.gaps.note_ingested(&table.meta));
+                let touches = |first: &[u8], last: &[u8]| added.values().any(|table| table.meta.overlaps(first, last));
+                self.cleanup.dead_ranges.note_load(touches);
             }
             let made = |(memtable, _): &mut (Rc<Memtable>, Imaging)| Rc::ptr_eq(memtable, flushed);
             for (_, imaging) in self.images.borrow_mut().extract_if(.., made) {

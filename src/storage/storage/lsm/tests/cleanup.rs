@@ -1,6 +1,6 @@
 //! Old versions and tombstones stop costing reads.
 
-use super::{Random, open, row_key, scan, simulated, tiny, write_rows};
+use super::{Random, cost, open, row_key, scan, simulated, tiny, write_rows};
 use crate::{
     base::{ids::StorageId, time::Timestamp},
     storage::{
@@ -18,12 +18,6 @@ fn options() -> Options {
     options
 }
 
-/// Rows of storage 1 at a snapshot, and the dead entries passed on the way.
-async fn rows_and_skips(lsm: &Lsm, at: u64, direction: Direction) -> (usize, u64) {
-    let before = lsm.statistics().skipped_entries;
-    (scan(lsm, 1, at, direction).await.len(), lsm.statistics().skipped_entries - before)
-}
-
 fn update_often(lsm: &Lsm, rows: u64, times: u64) {
     (2..times + 2).for_each(|at| write_rows(lsm, 1, 0..rows, Some(&[at.to_be_bytes(); 8].concat()), at));
 }
@@ -35,7 +29,7 @@ fn a_scan_seeks_past_long_version_chains() {
         update_often(&lsm, 10, 5000);
         let at = |at: u64| vec![[at.to_be_bytes(); 8].concat(); 10];
         for direction in [Direction::Forward, Direction::Backward] {
-            let (rows, skipped) = rows_and_skips(&lsm, 5001, direction).await;
+            let (rows, skipped) = cost(&lsm, 5001, direction).await;
             assert!(rows == 10 && skipped <= 10 * 20, "{direction:?}: {rows} rows, {skipped} skipped");
             for snapshot in [2, 9, 10, 11, 12, 2500, 5001] {
                 assert_eq!(scan(&lsm, 1, snapshot, direction).await, at(snapshot), "{direction:?}");
@@ -44,7 +38,7 @@ fn a_scan_seeks_past_long_version_chains() {
         lsm.flush().await.unwrap();
         assert_eq!(lsm.statistics().entries, 50_000, "the horizon keeps them all");
         for direction in [Direction::Forward, Direction::Backward] {
-            let (rows, skipped) = rows_and_skips(&lsm, 5001, direction).await;
+            let (rows, skipped) = cost(&lsm, 5001, direction).await;
             assert!(rows == 10 && skipped <= 10 * 30, "{direction:?}: {rows} rows, {skipped} skipped");
             for snapshot in [2, 9, 10, 11, 12, 2500, 5001] {
                 assert_eq!(scan(&lsm, 1, snapshot, direction).await, at(snapshot), "{direction:?}");
@@ -128,7 +122,7 @@ fn a_memtable_of_old_versions_is_flushed_once_writes_pause_and_the_horizon_has_p
         options.retention.horizon.set(Timestamp(1001));
         env.sleep(Duration::from_secs(5)).await;
         assert_eq!(lsm.statistics().entries, 100);
-        assert_eq!(rows_and_skips(&lsm, 1001, Direction::Forward).await, (100, 0));
+        assert_eq!(cost(&lsm, 1001, Direction::Forward).await, (100, 0));
         lsm.close().await.unwrap();
     });
 }
@@ -141,9 +135,9 @@ fn a_memtable_of_live_rows_is_left_alone() {
         write_rows(&lsm, 1, 0..20_000, Some(b"row"), 2);
         write_rows(&lsm, 1, 0..2000, None, 3);
         options.retention.horizon.set(Timestamp(3));
-        assert_eq!(rows_and_skips(&lsm, 3, Direction::Forward).await, (18_000, 4000));
+        assert_eq!(cost(&lsm, 3, Direction::Forward).await, (18_000, 4000));
         for _ in 0..30 {
-            assert_eq!(rows_and_skips(&lsm, 3, Direction::Forward).await, (18_000, 1));
+            assert_eq!(cost(&lsm, 3, Direction::Forward).await, (18_000, 1));
             env.sleep(Duration::from_secs(2)).await;
         }
         assert_eq!(lsm.statistics().flushes, 0);
@@ -189,10 +183,10 @@ fn readers_have_an_emptied_queue_compacted() {
             write_rows(&lsm, 3, 0..3000, Some(b"other"), 3);
             options.retention.horizon.set(Timestamp(3));
             env.sleep(MINUTE).await;
-            assert_eq!(rows_and_skips(&lsm, 3, direction).await, (1, 6000));
+            assert_eq!(cost(&lsm, 3, direction).await, (1, 6000));
             let mut scans = 1;
             while lsm.statistics().flushes == 1 {
-                assert_eq!(rows_and_skips(&lsm, 3, direction).await.0, 1);
+                assert_eq!(cost(&lsm, 3, direction).await.0, 1);
                 scans += 1;
                 assert!(scans < 20, "{:?}", lsm.statistics());
                 env.sleep(Duration::from_secs(1)).await;
@@ -200,10 +194,10 @@ fn readers_have_an_emptied_queue_compacted() {
             let statistics = lsm.statistics();
             assert!(scans > 5, "one slow scan is cheaper than a compaction");
             assert_eq!((statistics.entries, statistics.tombstones), (33_001, 0));
-            // The gap outlives its entries, and must not ask for another cleanup.
+            // The dead range outlives its entries, and must not ask for another cleanup.
             write_rows(&lsm, 3, 3000..3001, Some(b"other"), 3);
             for _ in 0..60 {
-                assert_eq!(rows_and_skips(&lsm, 3, direction).await, (1, 0));
+                assert_eq!(cost(&lsm, 3, direction).await, (1, 0));
                 env.sleep(Duration::from_secs(1)).await;
             }
             assert_eq!(lsm.statistics().flushes, statistics.flushes);

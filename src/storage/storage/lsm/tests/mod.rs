@@ -6,34 +6,24 @@ mod clusters;
 mod conflicts;
 mod crash;
 mod damage;
+mod dead_range_model;
+mod dead_ranges;
 mod deleted;
-mod empty_ranges;
-mod gap_budget;
-mod gap_model;
-mod gaps;
 mod golden;
 mod hints;
 mod long;
-mod lookaheads;
-mod lookups;
-mod many_queues;
 mod memory;
 mod model;
 mod newest_many;
-mod piles;
-mod row_lists;
 mod sample;
 mod seek;
 pub(crate) mod segments;
 mod settle;
-mod spilled_keys;
-mod undecided;
 mod versions;
-mod writers;
 
 use super::manifest::edit::TableMeta;
 use super::table::properties::Properties;
-use super::{Bulk, Direction, Lsm, Options, Retention, View, storage_range};
+use super::{Bulk, Cursor, Direction, Lsm, Options, Resolution, Retention, View, storage_range};
 use crate::base::ids::{IndexId, PartitionId, StorageId};
 use crate::base::{key, pack::Pack, time::Timestamp};
 use crate::env::Env;
@@ -42,6 +32,8 @@ use crate::storage::log::LogPosition;
 use std::ops::Bound;
 use std::path::Path;
 use std::rc::Rc;
+
+pub const DIRECTIONS: [Direction; 2] = [Direction::Forward, Direction::Backward];
 
 /// Small numbers from a seed.
 pub struct Random(pub u64);
@@ -103,6 +95,16 @@ pub fn write_rows(lsm: &Lsm, storage: u32, rows: std::ops::Range<u64>, value: Op
     }
 }
 
+/// The same in storage 1, for an open transaction.
+pub fn spill(lsm: &Lsm, rows: std::ops::Range<u64>, value: Option<&[u8]>, version: u64) {
+    resolve(lsm, version, Resolution::Open);
+    write_rows(lsm, 1, rows, value, version);
+}
+
+pub fn resolve(lsm: &Lsm, version: u64, resolution: Resolution) {
+    lsm.retention().provisional.borrow_mut().set(Timestamp(version), resolution);
+}
+
 /// A load of these keys and values, ready to be installed or written as SSTables.
 pub async fn bulk_of(env: &Env, writes: impl IntoIterator<Item = (Vec<u8>, Option<&[u8]>)>, at: u64) -> Bulk {
     let (mut bulk, mut pack) = (Bulk::default(), Pack::default());
@@ -116,13 +118,28 @@ pub async fn bulk_of(env: &Env, writes: impl IntoIterator<Item = (Vec<u8>, Optio
 
 /// The values of a storage at a snapshot, in the order of the scan.
 pub async fn scan(lsm: &Lsm, storage: u32, at: u64, direction: Direction) -> Vec<Vec<u8>> {
-    let (start, end) = storage_range(StorageId(storage));
-    let mut cursor = lsm.cursor(View::at(Timestamp(at)), (Bound::Included(start), Bound::Excluded(end)), direction);
+    scan_in(lsm, storage, View::at(Timestamp(at)), direction).await
+}
+
+/// The same for any view.
+pub async fn scan_in(lsm: &Lsm, storage: u32, view: View, direction: Direction) -> Vec<Vec<u8>> {
+    let mut cursor = cursor_in(lsm, storage, view, direction);
     let mut values = Vec::new();
     while cursor.next().await.unwrap() {
         values.push(cursor.value().to_vec());
     }
     values
+}
+
+pub fn cursor_in(lsm: &Lsm, storage: u32, view: View, direction: Direction) -> Cursor {
+    let (start, end) = storage_range(StorageId(storage));
+    lsm.cursor(view, (Bound::Included(start), Bound::Excluded(end)), direction)
+}
+
+/// The rows of storage 1 at a snapshot, and the entries that the scan has stepped over.
+pub async fn cost(lsm: &Lsm, at: u64, direction: Direction) -> (usize, u64) {
+    let before = lsm.statistics().skipped_entries;
+    (scan(lsm, 1, at, direction).await.len(), lsm.statistics().skipped_entries - before)
 }
 
 /// A table that is only known by its properties.

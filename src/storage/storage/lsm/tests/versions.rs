@@ -1,13 +1,11 @@
 //! A scan passes the old versions of a row in one step for each memtable or SSTable that has any, however many they are.
 
-use super::gaps::{DIRECTIONS, cost};
-use super::undecided::{scan_as, spill};
-use super::{open, scan, simulated, write_rows};
-use crate::storage::lsm::{Direction, Options};
+use super::{DIRECTIONS, cost, open, scan, scan_in, simulated, spill, write_rows};
+use crate::base::time::Timestamp;
+use crate::storage::lsm::{Direction, Options, View};
 
 #[test]
 fn the_old_versions_in_an_sstable_cost_one_step() {
-    // The rows of a shorter scan would be looked up.
     const ROWS: u64 = 130;
     let shapes = [(1, 4000, 1), (4, 4000, 1), (16, 4000, 1), (4, 200, 1), (4, 4000, 2), (4, 200, 2)];
     for ((restart_interval, block_bytes, sstables), versions) in
@@ -53,10 +51,29 @@ fn a_descending_scan_finds_its_version_below_undecided_ones_and_among_its_own() 
             }
             assert_eq!(scan(&lsm, 1, 1000 << 20, Direction::Backward).await, vec![500_u64.to_be_bytes(); 3]);
             let (_, steps) = cost(&lsm, 1000 << 20, Direction::Backward).await;
-            assert!(steps <= 3 * 5, "{open_versions}, {is_flushed}: {steps} steps");
-            scan_as(&lsm, &own, Direction::Backward).await;
-            let (rows, steps, _) = scan_as(&lsm, &own, Direction::Backward).await;
-            assert!(rows == 3 && steps <= 3 * 5, "{open_versions}, {is_flushed}: {steps} own steps");
+            assert!(steps <= 3 * (open_versions + 5), "{open_versions}, {is_flushed}: {steps} steps");
+            let view = View { snapshot: Timestamp(4), own: own.into_iter().map(Timestamp).collect() };
+            let before = lsm.statistics().skipped_entries;
+            assert_eq!(scan_in(&lsm, 1, view, Direction::Backward).await, vec![b"open"; 3]);
+            let steps = lsm.statistics().skipped_entries - before;
+            assert!(steps <= 3 * 5, "{open_versions}, {is_flushed}: {steps} own steps");
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_scan_seeks_past_the_versions_after_its_snapshot() {
+    for (direction, is_flushed) in DIRECTIONS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        simulated(|env| async move {
+            let lsm = open(&env, &Options::new("/lsm", 64 << 20)).await;
+            (2..500).for_each(|at| write_rows(&lsm, 1, 0..10, Some(b"row"), at));
+            (500..600).for_each(|version| spill(&lsm, 0..10, None, version));
+            if is_flushed {
+                lsm.flush().await.unwrap();
+            }
+            let (rows, steps) = cost(&lsm, 2, direction).await;
+            assert!(rows == 10 && steps <= 10 * 2, "{direction:?}, {is_flushed}: {rows} rows, {steps} steps");
             lsm.close().await.unwrap();
         });
     }

@@ -1,15 +1,19 @@
-//! Scans that use gaps, piles and row lists give the rows of a model, beside writes, open transactions, loads and compactions.
+//! Scans that publish and use dead ranges give the rows of a model, and no range ever has a key that the model may show.
+//!
+//! Versions arrive as on a leader (commits, spills, bulk loads) and as on a follower (replayed records, ingested SSTables), and
+//! transactions roll back to savepoints. Scans stay open meanwhile, at a row or while they wait for a block.
 
-use super::gaps::{DIRECTIONS, index_of};
-use super::{Random, bulk_of, open, row_key, simulated, tiny};
-use crate::base::{ids::TransactionId, time::Timestamp};
+use super::{DIRECTIONS, Random, bulk_of, open, row_key, simulated, tiny};
+use crate::base::{key::prefix_end, time::Timestamp};
 use crate::env::Env;
 use crate::storage::log::LogPosition;
-use crate::storage::lsm::{Cursor, DeletedRange, Direction, Lsm, Options, Resolution, View};
+use crate::storage::lsm::{Cursor, DeletedRange, Direction, Lsm, Options, Resolution, Step, View};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, Range, RangeBounds};
-use std::{path::Path, rc::Rc, time::Duration};
+use std::{cell::Cell, path::Path, rc::Rc};
 
+const SEEDS: usize = 40;
+const STEPS: usize = 1000;
 const TRANSACTIONS: u64 = 3;
 
 type Rows = BTreeMap<u64, Option<Vec<u8>>>;
@@ -19,14 +23,14 @@ struct Model {
     lsm: Lsm,
     random: Random,
     keys: u64,
-    /// Long keys make a scan run out of room for its runs.
+    /// Long keys fill blocks and memtables soon.
     padding: usize,
     now: u64,
     /// The committed rows at the last few times.
     states: VecDeque<(u64, Rows)>,
     /// The versions and the writes of the open transactions.
     open: [Vec<(Timestamp, Rows)>; TRANSACTIONS as usize],
-    /// A scan of one of them, which records its runs later.
+    /// A scan of one of them, which is dropped later.
     abandoned: Option<Cursor>,
     /// Suspended scans, with the values that they still owe.
     scans: Vec<(Cursor, VecDeque<Vec<u8>>)>,
@@ -34,8 +38,8 @@ struct Model {
     last_commits: BTreeMap<u64, u64>,
     /// A snapshot at which scans repeat for a while, with its rows.
     repeated: Option<(u64, Rows)>,
-    /// The control: writes go to the memtable without cutting gaps.
-    keeps_gaps: bool,
+    /// The control: writes go to the memtable without cutting their keys out of the ranges.
+    keeps_ranges: bool,
 }
 
 impl Model {
@@ -61,7 +65,7 @@ impl Model {
     }
 
     fn writes(&mut self, writer: Option<usize>) -> Rows {
-        let is_live = self.random.one_in(2);
+        let is_live = self.random.one_in(3);
         let rows = self.rows(if is_live { 6 } else { 25 });
         let free = rows.filter(|row| self.locked(writer).all(|locked| locked != *row));
         free.map(|row| (row, is_live.then(|| format!("{row} {}", self.now).into_bytes()))).collect()
@@ -70,8 +74,9 @@ impl Model {
     fn apply(&self, writes: &Rows, at: Timestamp) {
         let keys = Vec::from_iter(writes.keys().map(|row| self.key(*row)));
         let writes = keys.iter().map(Vec::as_slice).zip(writes.values().map(Option::as_deref));
-        match self.keeps_gaps {
+        match self.keeps_ranges {
             true => writes.for_each(|(key, value)| self.lsm.engine().current().active.insert(key, at, value)),
+            false if at.0.is_multiple_of(3) => self.lsm.replay(writes, at, LogPosition(at.0)),
             false => self.lsm.apply(writes, at, LogPosition(at.0)),
         }
     }
@@ -102,17 +107,10 @@ impl Model {
         }
     }
 
-    /// Registers the next version of a transaction. The tree may lack its transaction, and a follower's gets no list of its versions.
-    fn begin_version(&mut self, number: usize) -> Timestamp {
+    /// Registers the next version of a transaction.
+    fn begin_version(&mut self) -> Timestamp {
         let at = self.tick();
-        let transaction = TransactionId(self.open[number].first().map_or(at, |(first, _)| *first).0);
-        match self.random.one_in(10) {
-            true => self.lsm.retention().provisional.borrow_mut().set(at, Resolution::Open),
-            false => self.lsm.retention().provisional.borrow_mut().open(at, transaction),
-        }
-        if !self.random.one_in(4) {
-            self.lsm.note_own_versions(&self.open[number].iter().map(|(at, _)| *at).chain([at]).collect());
-        }
+        self.lsm.retention().provisional.borrow_mut().set(at, Resolution::Open);
         at
     }
 
@@ -122,7 +120,7 @@ impl Model {
         if !self.open[number].is_empty() && self.random.one_in(2) {
             return self.decide(number);
         }
-        let at = self.begin_version(number);
+        let at = self.begin_version();
         let writes = self.writes(Some(number));
         let mut bulk = bulk_of(env, writes.iter().map(|(row, value)| (self.key(*row), value.as_deref())), at.0).await;
         match self.random.below(6) {
@@ -131,7 +129,12 @@ impl Model {
                 for sstable in self.lsm.build_sstables(&mut bulk).await {
                     self.lsm.ingest(sstable.clone(), at, LogPosition(at.0));
                 }
+                // Until the flush, scans do not meet its rows.
                 self.begin_scan();
+                if self.random.one_in(2) {
+                    let (mut cursor, _) = self.scans.pop().unwrap();
+                    while cursor.try_next().unwrap() == Step::Entry {}
+                }
                 self.lsm.flush().await.unwrap();
             }
             _ => self.apply(&writes, at),
@@ -139,15 +142,15 @@ impl Model {
         self.open[number].push((at, writes));
     }
 
-    /// A transaction writes some rows in so many statements that they get piles.
+    /// A transaction writes some rows in several statements.
     fn spill_often(&mut self) {
         let number = self.random.below(TRANSACTIONS) as usize;
-        // Mostly the same ones, so that a pile lies on what an earlier transaction has left.
+        // Mostly the same ones, so that they lie on what an earlier transaction has left.
         let is_free = |row: &u64| self.locked(Some(number)).all(|locked| locked != *row);
         let mut rows = Rows::from_iter((8..11).filter(is_free).map(|row| (row, None)));
         rows.extend(self.writes(Some(number)));
         for _ in 0..6 {
-            let (at, is_live) = (self.begin_version(number), !self.random.one_in(4));
+            let (at, is_live) = (self.begin_version(), !self.random.one_in(4));
             let writes =
                 rows.keys().map(|row| (*row, is_live.then(|| format!("{row} {}", at.0).into_bytes()))).collect();
             self.apply(&writes, at);
@@ -224,7 +227,8 @@ impl Model {
     fn begin_scan_of(&mut self, view: View, rows: &Rows) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
         let some = if self.random.one_in(3) { 0..2 * self.keys } else { self.rows(self.keys) };
         let keys = if self.random.one_in(3) {
-            index_of(&self.key(some.start))
+            let index = &self.key(some.start)[..8];
+            index.to_vec()..prefix_end(index).unwrap()
         } else {
             self.key(some.start)..self.key(some.end)
         };
@@ -238,8 +242,7 @@ impl Model {
         if direction == Direction::Backward {
             owed.reverse();
         }
-        let repeats = self.repeated.as_ref().is_some_and(|(at, _)| Timestamp(*at) == view.snapshot);
-        self.scans.push((self.lsm.cursor_for((view, repeats), range.clone(), direction), owed.into()));
+        self.scans.push((self.lsm.cursor(view, range.clone(), direction), owed.into()));
         range
     }
 
@@ -247,8 +250,13 @@ impl Model {
     async fn resume(&mut self, number: usize, stays: bool) -> bool {
         let (mut cursor, mut owed) = self.scans.swap_remove(number);
         for _ in 0..self.random.below(self.keys / 3) {
-            if !cursor.next().await.unwrap() {
-                return owed.is_empty();
+            match cursor.try_next().unwrap() {
+                Step::Entry => {}
+                Step::End => return owed.is_empty(),
+                Step::Load => {
+                    cursor.load().await.unwrap();
+                    if self.random.one_in(6) { break } else { continue }
+                }
             }
             let (first, mut more) = (cursor.value().to_vec(), Vec::new());
             if self.random.one_in(2) {
@@ -262,15 +270,21 @@ impl Model {
         true
     }
 
+    /// Whether no range has a live row, or a key of an open transaction.
+    fn keeps_invariant(&self) -> bool {
+        let (ranges, _) = self.lsm.engine().cleanup.dead_ranges.contents();
+        let live = self.states[0].1.iter().filter(|(_, value)| value.is_some()).map(|(row, _)| *row);
+        live.chain(self.locked(None)).map(|row| self.key(row)).all(|key| !ranges.iter().any(|it| it.contains(&key)))
+    }
+
     async fn step(&mut self, env: &Env) -> bool {
         match self.random.below(100) {
             0 => self.flush().await,
             1 if self.locked(None).next().is_none() => self.delete_range(),
-            // Lookaheads start, and the next steps may meet one while it waits for a block.
-            40..44 if !self.keeps_gaps => env.sleep(Duration::from_micros(self.random.below(300))).await,
+            40 => self.lsm.vacuum(None).await.unwrap(),
             44 if self.locked(None).next().is_none() => self.update_often(),
-            2..10 if !self.keeps_gaps => self.transact(env).await,
-            55..57 if !self.keeps_gaps => self.spill_often(),
+            2..10 if !self.keeps_ranges => self.transact(env).await,
+            55..57 if !self.keeps_ranges => self.spill_often(),
             10..14 | 45..55 => return self.scan_in_transaction().await,
             14..40 => {
                 let (at, writes) = (self.tick(), self.writes(None));
@@ -289,17 +303,12 @@ impl Model {
     }
 }
 
-async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
+/// `None` if a scan or a range was wrong. Otherwise the steps after which the tree had ranges, and those after which it had claims.
+async fn run_model(env: &Env, seed: u64, keeps_ranges: bool) -> Option<(usize, usize)> {
     let lsm = open(env, &Options { memtable_bytes: 256 << 10, ..tiny(Path::new("/lsm"), Rc::default(), seed) }).await;
-    // Some trees have small regions, and some of those must evict all the time.
-    match seed % 3 {
-        0 => {}
-        1 => lsm.engine().cleanup.gaps.budget.set_limits(1 << 20, 2 + seed as usize % 7),
-        _ => lsm.engine().cleanup.gaps.budget.set_limits((2 + seed as usize % 16) << 10, 2 + seed as usize % 7),
-    }
     // With many keys, scans become long ones.
     let (keys, states) = (if seed.is_multiple_of(8) { 600 } else { 100 }, VecDeque::from([(1, Rows::new())]));
-    let (padding, is_long) = (if seed > 100 { 4000 } else { 0 }, !(9..=100).contains(&seed));
+    let padding = if seed.is_multiple_of(13) { 1000 } else { 0 };
     let (open, abandoned, scans, last_commits, repeated) = Default::default();
     let mut model = Model {
         lsm,
@@ -313,30 +322,41 @@ async fn agrees_with_model(env: &Env, seed: u64, keeps_gaps: bool) -> bool {
         scans,
         last_commits,
         repeated,
-        keeps_gaps,
+        keeps_ranges,
     };
-    // Margins need keys that have no entry at all.
-    let rows =
-        (0..keys).filter(|row| is_long || row % 20 == 9).map(|row| (row, Some(row.to_string().into_bytes()))).collect();
+    // Every other tree begins with keys that have no entry at all.
+    let rows = (0..keys).filter(|row| seed.is_multiple_of(2) || row % 20 == 9);
+    let rows = rows.map(|row| (row, Some(row.to_string().into_bytes()))).collect();
     model.apply(&rows, Timestamp(2));
     model.commit(rows);
-    let mut agrees = true;
-    for _ in 0..if is_long { 1000 } else { 100 } {
-        agrees = agrees && model.step(env).await;
+    let (ranges, mut counts) = (model.lsm.engine().cleanup.dead_ranges.clone(), (0, 0));
+    for _ in 0..STEPS {
+        // The control must fail by the rows of a scan.
+        (model.step(env).await && (keeps_ranges || model.keeps_invariant())).then_some(())?;
+        counts.0 += usize::from(!ranges.contents().0.is_empty());
+        counts.1 += usize::from(ranges.claims() > 0);
     }
-    assert!(!is_long || keeps_gaps || !agrees || model.lsm.statistics().lookahead_entries > 0);
     model.lsm.close().await.unwrap();
-    agrees
+    drop(model);
+    assert_eq!(ranges.claims(), 0, "a claim has outlived its cursor");
+    Some(counts)
 }
 
 #[test]
 fn scans_beside_writes_loads_and_compactions_give_the_rows_of_their_snapshots() {
-    for seed in 1..=103 {
-        simulated(|env| async move { assert!(agrees_with_model(&env, seed, false).await, "seed {seed}") });
+    let all = Rc::new(Cell::new((0, 0)));
+    for seed in 1..=SEEDS {
+        let all = all.clone();
+        simulated(|env| async move {
+            let (ranges, claims) = run_model(&env, seed as u64, false).await.unwrap_or_else(|| panic!("seed {seed}"));
+            all.update(|all| (all.0 + ranges, all.1 + claims));
+        });
     }
+    let (ranges, claims) = all.get();
+    assert!(ranges > SEEDS * STEPS / 2 && claims > SEEDS * STEPS / 20, "{ranges} with ranges, {claims} with claims");
 }
 
 #[test]
-fn a_write_that_leaves_its_gap_whole_is_caught() {
-    simulated(|env| async move { assert!(!agrees_with_model(&env, 1, true).await) });
+fn a_write_that_leaves_its_range_whole_is_caught() {
+    simulated(|env| async move { assert_eq!(run_model(&env, 2, true).await, None) });
 }

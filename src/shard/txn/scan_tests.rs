@@ -1,4 +1,4 @@
-//! Scans that seek past the buffered deletes of their transaction, against a model of what each must find.
+//! Scans beside the writes, spills and rollbacks of their own and other transactions, against a model of what each must find.
 
 use super::{
     ReadView, Scan, Sequencer, Transactions,
@@ -124,7 +124,7 @@ impl Model {
         let mut unseen = newer.iter().flat_map(|(.., written)| written).chain(self.other.1.keys());
         let is_own = |row: &u64| self.written.iter().any(|(_, own, _)| own == row);
         let must_notice = unseen.any(|row| (rows.0..rows.1).contains(row) && !is_own(row));
-        let view = ReadView { transaction: Some(self.own), statement, is_repeated: age > 0, ..ReadView::at(snapshot) };
+        let view = ReadView { transaction: Some(self.own), statement, ..ReadView::at(snapshot) };
         let range = (Bound::Included(key(rows.0)), Bound::Excluded(key(rows.1)));
         Reading { scan: self.transactions.scan(view, range, direction).await, owed, must_notice }
     }
@@ -192,19 +192,6 @@ impl Model {
         }
         true
     }
-
-    /// The steps of a scan of all rows in a new statement.
-    async fn steps(&mut self, direction: Direction) -> u64 {
-        self.steps_at(0, direction).await
-    }
-
-    async fn steps_at(&mut self, age: usize, direction: Direction) -> u64 {
-        let before = self.transactions.lsm().statistics().skipped_entries;
-        self.statement += 1;
-        self.readings = vec![self.open((age, self.statement), (0, 9999), direction).await];
-        assert!(self.read(0, 9999).await);
-        self.transactions.lsm().statistics().skipped_entries - before
-    }
 }
 
 #[test]
@@ -229,136 +216,9 @@ fn the_model_notices_a_row_that_a_scan_lacks() {
     });
 }
 
-#[test]
-fn a_later_scan_takes_one_step_for_each_run_of_deletes() {
-    for (first, later) in [(Direction::Forward, Direction::Backward), (Direction::Backward, Direction::Forward)] {
-        simulate(|env| async move {
-            let mut model = Model::new(&env, 1, 200).await;
-            model.spill_other(51).await;
-            for row in (0..200).step_by(2).filter(|row| *row != 100) {
-                model.write_own(row, None).await;
-            }
-            assert!(model.steps(first).await >= 99, "the control");
-            assert_eq!(model.steps(later).await, 2);
-
-            model.commit_one(21, true).await;
-            model.commit_one(500, true).await;
-            model.write_own(150, Some(1)).await;
-            assert_eq!(model.steps(later).await, 4);
-
-            model.end_other(true).await;
-            assert_eq!(model.steps(first).await, 5, "the commit cuts its key out");
-
-            model.commit_one(181, true).await;
-            model.transactions.lsm().flush().await.unwrap();
-            assert_eq!(model.steps(first).await, 6, "the memtable with the new key has gone");
-
-            for _ in 0..2000 {
-                model.commit_one(99_999, true).await;
-            }
-            assert_eq!(model.steps(later).await, 6, "many writes to the table lie outside the ranges");
-        });
-    }
-}
-
-#[test]
-fn the_rows_that_another_transaction_spills_among_the_deletes_cost_no_step() {
-    simulate(|env| async move {
-        let mut model = Model::new(&env, 1, 200).await;
-        for row in (0..200).step_by(2) {
-            model.write_own(row, None).await;
-        }
-        assert!(model.steps(Direction::Forward).await >= 100, "the control");
-        for row in (1..198).step_by(2) {
-            model.spill_other(row).await;
-        }
-        assert_eq!(model.steps(Direction::Forward).await, 1);
-        model.end_other(true).await;
-        assert!(model.steps(Direction::Forward).await >= 99, "the commit cuts the range at each new row");
-    });
-}
-
-#[test]
-fn ranges_outlast_a_rollback_and_a_spill() {
-    for (direction, has_unseen) in
-        [Direction::Forward, Direction::Backward].into_iter().flat_map(|it| [(it, false), (it, true)])
-    {
-        simulate(|env| async move {
-            let mut model = Model::new(&env, 1, 200).await;
-            if has_unseen {
-                model.spill_other(51).await;
-            }
-            for row in (0..200).step_by(2).filter(|row| *row != 100) {
-                model.write_own(row, None).await;
-            }
-            model.statement += 1;
-            model.write_own(100, None).await;
-            assert!(model.steps(direction).await >= 100, "the control");
-            model.roll_back(2);
-            assert_eq!(model.steps(direction).await, 2);
-
-            model.write_own(500, Some(BUFFER_BYTES)).await;
-            assert_eq!(model.transactions.statistics().buffered_bytes, 0);
-            assert!(model.steps(direction).await <= 2);
-            model.end_other(true).await;
-            assert!(model.steps(direction).await <= 3);
-        });
-    }
-}
-
-#[test]
-fn ranges_with_newer_commits_outlast_a_spill() {
-    for direction in [Direction::Forward, Direction::Backward] {
-        simulate(|env| async move {
-            let mut model = Model::new(&env, 1, 200).await;
-            model.commit_one(51, true).await;
-            for row in (0..200).step_by(2) {
-                model.write_own(row, None).await;
-            }
-            assert!(model.steps_at(1, direction).await >= 100, "the control");
-            model.write_own(500, Some(BUFFER_BYTES)).await;
-            let steps = model.steps_at(1, direction).await;
-            assert!(steps <= 2, "{direction:?}: {steps} steps");
-            assert!(model.steps(direction).await >= 100, "a later snapshot has the new row");
-        });
-    }
-}
-
-/// The other transaction has spilled too often for the tree to keep its first keys.
-#[test]
-fn a_commit_of_unknown_keys_ends_the_ranges_that_had_unseen_versions() {
-    simulate(|env| async move {
-        let mut model = Model::new(&env, 1, 200).await;
-        for row in [51].into_iter().chain(1000..3000) {
-            model.spill_other(row).await;
-        }
-        for row in (0..200).step_by(2) {
-            model.write_own(row, None).await;
-        }
-        model.steps(Direction::Forward).await;
-        model.end_other(true).await;
-        // A newer unseen version must not hide that commit.
-        model.spill_other(53).await;
-        assert!(model.steps(Direction::Forward).await >= 100);
-    });
-}
-
-#[test]
-fn a_long_scan_seeks_only_among_its_first_rows() {
-    simulate(|env| async move {
-        let mut model = Model::new(&env, 1, 300).await;
-        for row in (0..10).chain(280..290).step_by(2) {
-            model.write_own(row, None).await;
-        }
-        assert_eq!(model.steps(Direction::Backward).await, 10);
-        assert_eq!(model.steps(Direction::Forward).await, 10);
-        assert_eq!(model.steps(Direction::Forward).await, 6);
-    });
-}
-
 /// As after a bulk load, a row in the tree belongs to a later statement than the deletes in the buffer.
 #[test]
-fn a_range_does_not_hide_an_own_row_that_its_scan_did_not_see() {
+fn a_scan_finds_an_own_row_among_its_deletes_that_an_earlier_one_did_not_see() {
     simulate(|env| async move {
         let mut model = Model::new(&env, 1, ROWS).await;
         model.statement = 2;
@@ -367,28 +227,10 @@ fn a_range_does_not_hide_an_own_row_that_its_scan_did_not_see() {
         for row in (0..10).step_by(2) {
             model.write_own(row, None).await;
         }
-        // The first does not see the row, and the second does.
-        for _ in 0..2 {
-            assert!(model.steps(Direction::Forward).await >= 5);
+        for statement in [2, 3] {
+            model.readings = vec![model.open((0, statement), (0, ROWS), Direction::Forward).await];
+            assert!(model.read(0, ROWS).await);
         }
-    });
-}
-
-#[test]
-fn a_scan_seeks_past_the_deletes_after_a_compaction_that_keeps_its_snapshot() {
-    simulate(|env| async move {
-        let mut model = Model::new(&env, 1, 300).await;
-        for row in (0..200).step_by(2) {
-            model.write_own(row, None).await;
-        }
-        assert!(model.steps(Direction::Forward).await >= 100, "the control");
-        model.readings = vec![model.open((0, model.statement), (0, 300), Direction::Forward).await];
-        let lsm = model.transactions.lsm().clone();
-        lsm.retention().horizon.set(model.transactions.sequencer().last());
-        lsm.vacuum(None).await.unwrap();
-        let before = lsm.statistics().skipped_entries;
-        assert!(model.read(0, 300).await);
-        assert_eq!(lsm.statistics().skipped_entries - before, 1);
     });
 }
 
@@ -409,27 +251,5 @@ fn a_scan_keeps_the_rows_that_a_compaction_removes_while_it_is_open() {
         lsm.retention().horizon.set(model.transactions.sequencer().last());
         lsm.vacuum(None).await.unwrap();
         assert!(model.read(0, ROWS).await);
-    });
-}
-
-/// Together with those of another transaction, so many new rows make the tree join the gaps around them.
-#[test]
-fn a_transaction_keeps_its_gaps_when_it_spills_rows_among_its_deletes() {
-    simulate(|env| async move {
-        let mut model = Model::new(&env, 1, 4000).await;
-        for row in (0..4000).step_by(2) {
-            model.write_own(row, None).await;
-        }
-        model.write_own(5000, Some(BUFFER_BYTES)).await;
-        assert!(model.steps(Direction::Forward).await >= 4000, "the control");
-        for row in (3..4000).step_by(40) {
-            model.spill_other(row).await;
-        }
-        for row in (1..4000).step_by(20) {
-            model.write_own(row, Some(1)).await;
-        }
-        model.write_own(5000, Some(BUFFER_BYTES)).await;
-        let steps = model.steps(Direction::Forward).await;
-        assert!(steps <= 201, "{steps} steps for 200 new rows");
     });
 }
