@@ -20,7 +20,7 @@ move other replicas in response. It splits tablets until it has about four per c
 it has more than eight per core.
 
 These commands act on tablets, which hold parts of many tables. To split or move one table, see
-docs/managing-partitions.md.";
+docs/partitioning.md.";
 
 /// The arguments of `partition`.
 #[derive(Args)]

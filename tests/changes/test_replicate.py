@@ -287,7 +287,7 @@ def the_manual(servers: Servers) -> None:
     postgres, node = servers.postgres(), servers.node()
     run_page(
         servers,
-        "moving-from-postgresql.md",
+        "applications.md",
         {"db1:5432": f"{HOST}:{postgres.pg_port}", "node1:5433": f"{HOST}:{node.pg_port}"},
         {"DISTDB_PG_PORT": str(node.pg_port), "OLD": postgres.url("shop"), "NEW": node.url("shop")},
         keeps_running=lambda command: command.startswith("distdb replicate") and command.endswith("shop"),

@@ -157,9 +157,9 @@ fn constraints_hold_across_nodes() {
     check_all(&start_all(&plan).iter().collect::<Vec<_>>());
 }
 
-/// The trigger that docs/constraints.md gives in place of an exclusion constraint.
+/// The trigger that docs/schema.md gives in place of an exclusion constraint.
 fn manual_trigger() -> &'static str {
-    let section = include_str!("../../docs/constraints.md").split_once("## Rows that must not overlap").unwrap().1;
+    let section = include_str!("../../docs/schema.md").split_once("## Rows that must not overlap").unwrap().1;
     section.split("```").nth(1).unwrap().trim_start_matches("sql")
 }
 

@@ -66,7 +66,7 @@ FROM_BOTH: dict[str, Callable[[Mismatch], bool]] = {
         and (it.has(it.own(), WRITE_OR_LOCK) or it.has(it.concurrent(), SCHEMA_CHANGE)),
 }
 FROM_POSTGRES: dict[str, Callable[[Mismatch], bool]] = {
-    'schema changes, LOCK and cursors take other locks (locks.md, schema-locks.md)': lambda it:
+    'schema changes, LOCK and cursors take other locks (locks.md)': lambda it:
         it.found.sqlstate == '57014' and it.has(it.own() + it.concurrent(), f'{SCHEMA_CHANGE}|^LOCK|^DECLARE.*FOR UPDATE'),
     'a transaction can use a label that it has added to an enum (types.md)': lambda it:
         it.expected.sqlstate == '55P04',
@@ -82,9 +82,9 @@ FROM_POSTGRES: dict[str, Callable[[Mismatch], bool]] = {
     'as in PostgreSQL 15, index builds and materialized views keep the search path': lambda it:
         it.postgres_version >= 17 and it.expected.sqlstate in ('42883', '42P01') and not it.found.sqlstate
         and bool(re.search(r'REFRESH|CREATE (UNIQUE|INDEX)|REINDEX|ANALYZE', it.step.sql)),
-    'GRANT ALL omits MAINTAIN (recent-sql.md)': lambda it:
+    'GRANT ALL omits MAINTAIN (sql.md)': lambda it:
         it.postgres_version >= 17 and it.found.sqlstate == '42501' and it.step.sql.startswith(('REINDEX', 'REFRESH')),
-    'a replaced view can drop the length or precision of a column (views.md)': lambda it:
+    'a replaced view can drop the length or precision of a column (schema.md)': lambda it:
         bool(re.match(r'cannot change data type of view column .* from .*\(.* to [^(]*$', it.expected.message)),
     'PostgreSQL finds no collation for a constant in a generated column': lambda it:
         it.expected.sqlstate == '42P22' and 'GENERATED' in it.step.sql,
