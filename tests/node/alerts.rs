@@ -11,7 +11,7 @@ use std::{
 };
 
 const RULES: &str = include_str!("../../tools/monitoring/alerts.yml");
-const RUNBOOK: &str = include_str!("../../docs/runbook.md");
+const MONITORING: &str = include_str!("../../docs/monitoring.md");
 /// The names in the rules that look like a metric's, and are PromQL's.
 const FUNCTIONS: [&str; 3] = ["group_left", "max_over_time", "min_over_time"];
 
@@ -25,8 +25,8 @@ fn mismatches(rules: &str, runbook: &str, page: &str) -> Vec<String> {
     metrics.extend(words(runbook).into_iter().filter(|word| word.starts_with("distdb_")));
     metrics.retain(|metric| !page.contains(&format!("\n{metric}{{")));
     let alerts: Vec<&str> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
-    let sections: Vec<&str> = runbook.lines().filter_map(|line| line.strip_prefix("## ")).collect();
-    let is_linked = |name: &str| rules.contains(&format!("runbook: docs/runbook.md#{}\n", name.to_lowercase()));
+    let sections: Vec<&str> = runbook.lines().filter_map(|line| line.strip_prefix("### ")).collect();
+    let is_linked = |name: &str| rules.contains(&format!("runbook: docs/monitoring.md#{}\n", name.to_lowercase()));
     let is_complete = |name: &&str| alerts.contains(name) && sections.contains(name) && is_linked(name);
     metrics.extend(alerts.iter().chain(&sections).filter(|name| !is_complete(name)).map(|name| name.to_string()));
     metrics
@@ -55,11 +55,12 @@ fn every_alert_has_its_metrics_and_its_section() {
     let page = done(&["status", "--metrics", "--http-port", &port]);
     // It has series only while there is a problem; `inspect.rs` causes one and finds it.
     let with_trouble = format!("{page}distdb_trouble{{}} 1\n");
-    assert_eq!(mismatches(RULES, RUNBOOK, &with_trouble), [""; 0]);
+    let (_, runbook) = MONITORING.split_once("\n## Runbook\n").unwrap();
+    assert_eq!(mismatches(RULES, runbook, &with_trouble), [""; 0]);
 
     let renamed = RULES.replace("distdb_disk_full", "distdb_disk_is_full");
-    assert_eq!(mismatches(&renamed, RUNBOOK, &with_trouble), ["distdb_disk_is_full"]);
-    assert_eq!(mismatches(RULES, &RUNBOOK.replace("## DistdbDiskFull\n", ""), &with_trouble), ["DistdbDiskFull"]);
+    assert_eq!(mismatches(&renamed, runbook, &with_trouble), ["distdb_disk_is_full"]);
+    assert_eq!(mismatches(RULES, &runbook.replace("### DistdbDiskFull\n", ""), &with_trouble), ["DistdbDiskFull"]);
 
     let Some(is_accepted) = promtool(&["check", "metrics"], &page) else {
         return eprintln!("promtool is not installed: the format of the metrics and rules was not checked");

@@ -28,7 +28,7 @@ fn people(rows: Vec<Row>) -> Vec<String> {
 #[test]
 fn the_manual_shows_what_is_tested() {
     let read = |path: &str| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
-    let manual = read("docs/library.md") + &read("docs/driver.md") + &read("docs/shard-local.md");
+    let manual = read("docs/library.md");
     let modules = [
         "node/mod",
         "node/transaction",

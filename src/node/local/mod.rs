@@ -33,7 +33,7 @@
 //! # Ok::<(), distdb::Error>(())
 //! ```
 //!
-//! The manual's `shard-local.md` has the rules and the errors.
+//! "Shard-local calls" in the manual's `docs/library.md` has the rules and the errors.
 //!
 //! [`Node::owner_of_row`]: super::Node::owner_of_row
 //! [`Node::run_on`]: super::Node::run_on

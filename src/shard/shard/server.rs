@@ -1,6 +1,6 @@
 //! What other nodes ask of this core, or of another one of this node by way of it.
 //!
-//! `docs/node-protocol.md` says what each class of traffic carries.
+//! `docs/formats.md` says what each class of traffic carries.
 
 use super::Shard;
 use crate::{

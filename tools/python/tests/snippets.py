@@ -20,7 +20,7 @@ from pathlib import Path
 import distdb
 from distdb.process import free_ports
 
-# docs/python.md lists what to use instead.
+# docs/library.md#python lists what to use instead.
 UNSUPPORTED = re.compile("NodeServer|ReplicaService|GRPCRouterClient")
 # By a text of the block, what must hold after it.
 EXPECTED = {

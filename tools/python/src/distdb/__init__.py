@@ -1,4 +1,4 @@
-"""Clients and local clusters for distdb, over its HTTP API. See docs/python.md."""
+"""Clients and local clusters for distdb, over its HTTP API. See docs/library.md#python."""
 
 from .client import Client
 from .cluster import NodeCluster

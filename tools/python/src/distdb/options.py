@@ -24,7 +24,7 @@ def level_to_quorum(level: Consistency, replication_factor: int) -> tuple[int, i
 
 
 class ClusterOptions(TypedDict, total=False):
-    """The keywords of `NodeCluster`. docs/python.md has their defaults."""
+    """The keywords of `NodeCluster`. Their defaults are those of the Rust library's `ClusterOptions`."""
 
     replication: Literal["raft", "leader", "multi"]
     replication_factor: int

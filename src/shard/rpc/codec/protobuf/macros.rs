@@ -180,7 +180,7 @@ macro_rules! scalars {
     };
 }
 
-/// Types whose [`Form`](crate::rpc::codec::Form) is embedded as `bytes`, with their names in `docs/node-protocol.md`.
+/// Types whose [`Form`](crate::rpc::codec::Form) is embedded as `bytes`, with their names in `docs/formats.md`.
 macro_rules! embedded {
     ($($title:ident: $type:ty,)*) => {
         $(impl Field for $type {

@@ -62,7 +62,7 @@ fn the_proto_file_declares_what_the_types_encode() {
 
 #[test]
 fn the_manual_lists_every_embedded_encoding() {
-    let manual = read_file("docs/node-protocol.md");
+    let manual = read_file("docs/formats.md");
     for title in schema().embedded {
         assert!(manual.contains(&format!("`{title}`")), "{title}");
     }
