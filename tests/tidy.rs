@@ -19,6 +19,8 @@ mod imports;
 mod layers;
 #[path = "tidy/length.rs"]
 mod length;
+#[path = "tidy/links.rs"]
+mod links;
 #[path = "tidy/markers.rs"]
 mod markers;
 #[path = "tidy/marks.rs"]
@@ -194,6 +196,7 @@ fn the_tree_is_tidy() {
     }
     findings.extend(crates::check(&sources));
     findings.extend(unrun::check(root, &sources));
+    findings.extend(links::check(root));
     findings.extend(words::check(&sources));
     findings.extend(markers::check(&sources));
     findings.extend(ratchet::check(root, &measure(&sources)));
