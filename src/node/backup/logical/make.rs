@@ -96,6 +96,7 @@ pub fn make_in(
         // Each attempt is checked, since the node may have restarted on another directory.
         let slots = Anchor::slots(begun.anchor.as_ref());
         let copied = admit(store, begun.source.clone(), slots, rules.starts_over, post).and_then(|owner| {
+            check_honoured(options, &begun)?;
             if lock.is_none() {
                 lock = create_place(store)?;
             }
@@ -120,6 +121,18 @@ pub fn make_in(
         super::changes::prune(store)?;
     }
     Ok((made, saved))
+}
+
+/// An older node ignores the options that it does not know, and would give another backup than the user asked for.
+fn check_honoured(options: &ExportOptions, begun: &Begun) -> Result<()> {
+    let message = if options.as_of_micros.is_some() && begun.as_of.is_none() {
+        "this node cannot back up a past time"
+    } else if options.skips_unavailable && begun.skipped.is_none() {
+        "this node cannot skip unavailable tables"
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Upgrade it first."))
 }
 
 /// The shared layout needs no lock.
