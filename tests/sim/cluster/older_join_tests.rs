@@ -1,8 +1,9 @@
 //! A node of release 0.4 joins a cluster, although its first request is not protobuf.
 
 use super::{
+    membership_tests::use_release_4,
     statement_tests::shard,
-    tests::{plan, with_table_of},
+    tests::{plan, with_machines_of},
 };
 use distdb::{
     base::{ids::ShardId, sqlstate::SqlState, text::parse_hexadecimal},
@@ -26,8 +27,11 @@ const PING: &str = "000000000401260100000000000000";
 
 #[test]
 fn the_join_of_release_0_4_is_served_and_nothing_else_in_its_encoding() {
-    with_table_of(plan(1), |scenario| async move {
+    with_machines_of(plan(1), |scenario| async move {
         let (env, member) = (&scenario.env, &scenario.machines.all[0]);
+        // A cluster that has enabled newer features refuses the node.
+        scenario.machines.all.iter().for_each(use_release_4);
+        scenario.begin_with_table().await;
         let invitation = Change::Invite { token: "welcome".into(), until: u64::MAX };
         shard(member).control().change_topology(invitation).await.unwrap();
 
