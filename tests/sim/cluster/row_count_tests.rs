@@ -130,25 +130,45 @@ async fn race_with_automatic_analyze(meter: &Meter, node: usize, later_rows: Opt
 
 const RACED_ROWS: &str = "SELECT reltuples FROM pg_class WHERE relname = 'raced'";
 
+/// The waiters for the commit lock all wake together, so in a cluster the seed decides their order.
+fn races() -> impl Iterator<Item = (u64, (Shape, usize))> {
+    [(1, SHAPES[0])].into_iter().chain((1..=6).map(|seed| (seed, SHAPES[1])))
+}
+
+/// Whether the first client has got the lock last, so that nothing contradicted the automatic ANALYZE.
+fn was_overtaken(shape: Shape, rows: i64) -> bool {
+    matches!(shape, Shape::Cluster { .. }) && rows == 500
+}
+
 #[test]
 fn an_automatic_analyze_samples_again_if_a_client_commits_other_statistics_first() {
-    for (shape, node) in SHAPES {
-        with_meter(shape, move |meter| async move {
+    let in_order = Rc::new(Cell::new(0));
+    for (seed, (shape, node)) in races() {
+        let in_order = in_order.clone();
+        with_meter_of(plan(seed), shape, move |meter| async move {
             race_with_automatic_analyze(&meter, node, None).await;
-            assert_eq!(number(&meter, node, RACED_ROWS).await, 12_000, "{shape:?}");
+            let rows = number(&meter, node, RACED_ROWS).await;
+            if !was_overtaken(shape, rows) {
+                assert_eq!(rows, 12_000, "{shape:?}, seed {seed}");
+                in_order.update(|count| count + 1);
+            }
         });
     }
+    assert!(in_order.get() > 1, "the cluster has not sampled again with any seed");
 }
 
 #[test]
 fn a_table_stays_due_if_clients_contradict_both_samples() {
     // The second sample races with the second client's commit. If it wins it finds 12,000 rows, and the client's 14,500 stay.
     let contradictions = Rc::new(Cell::new(0));
-    for (seed, (shape, node)) in [(1, SHAPES[0])].into_iter().chain((1..=6).map(|seed| (seed, SHAPES[1]))) {
+    for (seed, (shape, node)) in races() {
         let contradictions = contradictions.clone();
         with_meter_of(plan(seed), shape, move |meter| async move {
             race_with_automatic_analyze(&meter, node, Some(3000)).await;
             let rows = number(&meter, node, RACED_ROWS).await;
+            if was_overtaken(shape, rows) {
+                return;
+            }
             // On one node the second sample always sees the second client's commit.
             let is_single = matches!(shape, Shape::Single { .. });
             assert!(rows == 15_000 || rows == 14_500 && !is_single, "{shape:?}, seed {seed}: {rows}");
