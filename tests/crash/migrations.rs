@@ -9,7 +9,7 @@ fn plan(seed: u64) -> Plan {
 
 #[test]
 fn concurrent_migrations_keep_their_objects_and_rows() {
-    let outcomes = [plan(1), Plan { repartitions: true, ..plan(2) }].map(|plan| run(&plan));
+    let outcomes = [1, 2, 3, 4].map(|seed| run(&Plan { repartitions: seed % 2 == 0, ..plan(seed) }));
     for outcome in &outcomes {
         assert!(outcome.violations.is_empty(), "{}\n{:#?}", outcome.trace.join("\n"), outcome.violations);
     }
