@@ -90,7 +90,7 @@ impl Claim {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ClaimId(u64);
 
-/// See the module.
+/// The dead ranges of one tree, and the claims of its open scans.
 #[derive(Default)]
 pub struct DeadRanges {
     list: RefCell<List>,
